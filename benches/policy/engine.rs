@@ -6,7 +6,7 @@ use coordinatool_base::time::Now;
 use coordinatool_policy_core::Step;
 use coordinatool_policy_core::config::IndexLocation;
 use coordinatool_policy_core::documents::{self, IndexerState};
-use coordinatool_policy_core::indexer::{Indexer, Ports, Settings};
+use coordinatool_policy_core::indexer::{Indexer, Ports, ScanXattrs, Settings};
 use coordinatool_policy_core::ports::{Clock, FileSystem};
 use coordinatool_policy_index::Database;
 use harness::Postgres;
@@ -49,7 +49,12 @@ impl Engine {
     pub fn index_while(&self, file_system: &dyn FileSystem, mut proceed: impl FnMut(Step) -> bool) -> u64 {
         let before = self.state().refreshed;
         let ports = Ports { index: &self.index, file_system, clock: self };
-        let settings = Settings { file_system: "bench".to_owned(), mdts: Vec::new(), scan_interval: None };
+        let settings = Settings {
+            file_system: "bench".to_owned(),
+            mdts: Vec::new(),
+            scan_interval: None,
+            scan_xattrs: ScanXattrs::ForReports,
+        };
         let mut indexer = Indexer::new(settings, ports).unwrap();
         while proceed(indexer.step(ports).unwrap()) {}
         assert_eq!(self.state().last_error, None);

@@ -3,12 +3,13 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, CopyReference, Details, Entry, FileType, Hsm};
 use coordinatool_policy_core::layout::{Layout, Mirror, Ost};
-use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Result};
+use coordinatool_policy_core::ports::{Directory, FileSystem, Listed, Lookup, Result};
 use harness::Random;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
 
@@ -151,13 +152,26 @@ impl FileSystem for Synthetic {
     fn list(
         &self,
         directories: &[Fid],
-        sink: &mut dyn FnMut(Vec<Entry>) -> Result<()>,
+        sink: &mut dyn FnMut(Vec<Listed>) -> Result<()>,
     ) -> Result<Vec<Result<()>>> {
         let nodes: Vec<_> = directories.iter().flat_map(|fid| self.children(Node::of(*fid))).collect();
         for batch in nodes.chunks(BATCH_ENTRIES) {
-            sink(batch.iter().map(|node| self.listed_entry(*node)).collect())?;
+            sink(batch.iter().map(|node| Listed::Complete(self.listed_entry(*node))).collect())?;
         }
         Ok(vec![Ok(()); directories.len()])
+    }
+
+    fn complete(&self, files: &[&Entry]) -> Vec<Result<Attributes>> {
+        assert!(files.is_empty(), "the listing is complete");
+        Vec::new()
+    }
+
+    fn lack_paths(&self, fids: &[Fid]) -> Vec<bool> {
+        vec![false; fids.len()]
+    }
+
+    fn mdt_of(&self, _: Fid) -> Result<MdtIndex> {
+        unreachable!("no rule acts")
     }
 
     fn look_up(&self, fids: &[Fid]) -> Vec<Result<Lookup<Entry>>> {

@@ -9,11 +9,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, FileType};
 use coordinatool_policy_core::layout::Ost;
-use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Result};
+use coordinatool_policy_core::ports::{Directory, FileSystem, Listed, Lookup, Result};
 use coordinatool_policy_lustre::walk;
 use rustix::fs::{AtFlags, statat};
 
@@ -55,11 +56,13 @@ impl PosixTree {
 }
 
 impl walk::Tree for PosixTree {
+    type Entry = Listed;
+
     fn open_directory(&self, fid: Fid) -> io::Result<Option<OwnedFd>> {
         Ok(Some(File::open(self.path(fid))?.into()))
     }
 
-    fn read_entry(&self, directory: BorrowedFd<'_>, parent: Fid, name: &CStr) -> io::Result<Option<Entry>> {
+    fn read_entry(&self, directory: BorrowedFd<'_>, parent: Fid, name: &CStr) -> io::Result<Option<Listed>> {
         let stat = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
         // A sequence of an MDT has 2^17 objects.
         let fid = Fid::new(FIRST_SEQUENCE + (stat.st_ino >> 17), (stat.st_ino % (1 << 17)) as u32, 0);
@@ -80,7 +83,7 @@ impl walk::Tree for PosixTree {
             ctime: Timestamp(stat.st_ctime),
             ..Attributes::default()
         };
-        Ok(Some(Entry { fid, parent, name: name.to_bytes().to_vec(), attributes }))
+        Ok(Some(Listed::Complete(Entry { fid, parent, name: name.to_bytes().to_vec(), attributes })))
     }
 }
 
@@ -92,9 +95,22 @@ impl FileSystem for PosixTree {
     fn list(
         &self,
         directories: &[Fid],
-        sink: &mut dyn FnMut(Vec<Entry>) -> Result<()>,
+        sink: &mut dyn FnMut(Vec<Listed>) -> Result<()>,
     ) -> Result<Vec<Result<()>>> {
         walk::list(self, SCAN_THREADS, directories, sink)
+    }
+
+    fn complete(&self, files: &[&Entry]) -> Vec<Result<Attributes>> {
+        assert!(files.is_empty(), "the listing is complete");
+        Vec::new()
+    }
+
+    fn lack_paths(&self, fids: &[Fid]) -> Vec<bool> {
+        vec![false; fids.len()]
+    }
+
+    fn mdt_of(&self, _: Fid) -> Result<MdtIndex> {
+        unreachable!("no rule acts")
     }
 
     fn look_up(&self, fids: &[Fid]) -> Vec<Result<Lookup<Entry>>> {

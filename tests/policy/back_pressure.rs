@@ -21,9 +21,10 @@ fn slow_archives_leave_request_slots_for_restores() {
     let files = FileSet::create(&bed, 1..15);
     let policy = "mdt_max_requests: 6\nrules:\n  - {name: archive, action: archive, quiet: 0s, hints: slow}";
     let _engine = Engine::start(&bed, policy);
-    daemon.wait_known(3);
+    daemon.wait_known(6);
     bed.lustre().read(&old.path(0)).finish().unwrap();
-    assert_eq!(files.entries().len(), 3);
+    let on_mdt = |mdt| files.entries().iter().filter(|entry| entry.mdt == mdt).count();
+    assert_eq!([on_mdt(0), on_mdt(1)], [3, 3]);
     gate.open_for("slow");
     files.wait_archived();
 }

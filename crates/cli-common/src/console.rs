@@ -17,7 +17,7 @@ pub fn program_name() -> &'static str {
 /// Replaces control characters other than tab and newline, so that text from a server cannot send escape
 /// sequences to the terminal.
 pub fn plain(text: &str) -> String {
-    text.replace(|letter: char| letter.is_control() && !"\t\n".contains(letter), " ")
+    text.replace(|letter: char| crate::text::controls_terminal(letter) && !"\t\n".contains(letter), " ")
 }
 
 /// Prints an error or warning to standard error, prefixed with the program name.

@@ -137,6 +137,11 @@ pub enum PolicyCommand {
     /// Return a rule to dry-run mode
     Disable(RuleOptions),
 
+    /// Delete the files in a purge rule's quarantine now, to free their space
+    ///
+    /// The files cannot be undeleted afterwards. As at the end of a quarantine, used and protected files return.
+    EmptyQuarantine(EmptyQuarantineOptions),
+
     /// Convert the HSM policies of robinhood 3, and print a policy file
     ///
     /// A policy that cannot be converted completely is left out and reported. The exit code is then 1.
@@ -223,6 +228,15 @@ pub struct RuleOptions {
 }
 
 #[derive(Debug, Args)]
+pub struct EmptyQuarantineOptions {
+    #[command(flatten)]
+    pub rule: RuleOptions,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+#[derive(Debug, Args)]
 pub struct WaitOptions {
     /// Wait until the work has ended, and print the result. Ctrl-C ends only the wait
     #[arg(short, long)]
@@ -299,7 +313,7 @@ pub struct DuOptions {
 #[derive(Debug, Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UndeleteOptions {
-    /// The former path of a file or directory, or an existing directory from which files were deleted
+    /// The former path of a file or directory, or the present path of a directory from which files were deleted
     #[arg(required_unless_present = "fid")]
     #[serde(with = "optional_path")]
     pub path: Option<PathBuf>,
@@ -309,6 +323,11 @@ pub struct UndeleteOptions {
     /// Select only files that were deleted within this time, such as 30m or 2d
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub since: Option<Duration>,
+    /// Select only files that are in the quarantine of a purge rule
+    #[arg(long, conflicts_with = "fid")]
+    // An older engine rejects the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub purged: bool,
     /// Recreate the file or directory under this path. Its parent directory must exist
     #[arg(long, value_name = "PATH")]
     #[serde(with = "optional_path")]

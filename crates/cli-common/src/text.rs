@@ -85,7 +85,7 @@ pub fn json(value: &impl serde::Serialize) -> String {
 }
 
 /// The marks for the direction of text are included, because they can make one name look like another.
-fn controls_terminal(character: char) -> bool {
+pub(crate) fn controls_terminal(character: char) -> bool {
     character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

@@ -66,6 +66,7 @@ fn engine_options(verb: &PolicyCommand) -> Option<&EngineOptions> {
         PolicyCommand::Scan(options) => Some(&options.engine),
         PolicyCommand::Pause(options) | PolicyCommand::Resume(options) => Some(&options.engine),
         PolicyCommand::Enable(options) | PolicyCommand::Disable(options) => Some(&options.engine),
+        PolicyCommand::EmptyQuarantine(options) => Some(&options.rule.engine),
         PolicyCommand::Check(_)
         | PolicyCommand::Preview(_)
         | PolicyCommand::Explain(_)

@@ -6,7 +6,7 @@
 
 use std::ffi::{CStr, OsStr, c_char, c_int, c_ulong, c_void};
 use std::fs::File;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, IntoRawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 
@@ -252,6 +252,69 @@ pub unsafe extern "C" fn llistxattr(path: *const c_char, list: *mut c_char, size
     let call = if is_directory_by_fid(file) { libc::SYS_listxattr } else { libc::SYS_llistxattr };
     // SAFETY: the caller's arguments are forwarded unchanged.
     unsafe { libc::syscall(call, path, list, size) as isize }
+}
+
+/// Replaces libc's `getxattr`, reading [`protocol::MDT_XATTRS`] of a descriptor in `/proc/self/fd` from the embedded
+/// Lustre.
+///
+/// # Safety
+/// The requirements of getxattr(2) apply.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn getxattr(
+    path: *const c_char,
+    name: *const c_char,
+    value: *mut c_void,
+    size: usize,
+) -> isize {
+    // SAFETY: the caller guarantees that both are valid C strings.
+    let [file, attribute] = [path, name].map(|text| unsafe { CStr::from_ptr(text) });
+    if protocol::MDT_XATTRS.contains(&attribute.to_bytes())
+        && let Some(fd) =
+            file.to_str().ok().and_then(|path| path.strip_prefix("/proc/self/fd/")?.parse().ok())
+        && let Some(root) = Root::of_fd(fd)
+    {
+        let body = [b"", attribute.to_bytes()].join(&0);
+        // SAFETY: `value` has `size` bytes.
+        return unsafe { fetch_xattr(&root, protocol::OP_GET_XATTR, &body, fd, value, size) };
+    }
+    // SAFETY: the caller's arguments are forwarded unchanged.
+    unsafe { libc::syscall(libc::SYS_getxattr, path, name, value, size) as isize }
+}
+
+/// The start of a `struct file_handle` that holds a `struct lustre_file_handle`.
+#[repr(C)]
+pub struct FileHandle {
+    bytes: u32,
+    handle_type: c_int,
+    child: lustreapi_sys::abi::lu_fid,
+}
+
+/// Replaces libc's `open_by_handle_at`, opening the handles of Lustre through `.lustre/fid`. Like Linux, it reports
+/// each failure to find the file as ESTALE. The handle of a directory always fails.
+///
+/// # Safety
+/// The requirements of open_by_handle_at(2) apply.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn open_by_handle_at(mount: c_int, handle: *mut FileHandle, flags: c_int) -> c_int {
+    const FILEID_LUSTRE: c_int = 0x97;
+    // SAFETY: every handle starts with its size and type.
+    let is_lustre = unsafe { (&raw const (*handle).handle_type).read_unaligned() } == FILEID_LUSTRE;
+    if !is_lustre || Root::of_fd(mount).is_none() {
+        // SAFETY: the caller's arguments are forwarded unchanged.
+        return unsafe { libc::syscall(libc::SYS_open_by_handle_at, mount, handle, flags) as c_int };
+    }
+
+    // SAFETY: a handle of this type starts with a FID.
+    let fid = lustreapi_sys::Fid::from(unsafe { handle.read_unaligned() }.child);
+    let path = format!("/proc/self/fd/{mount}/.lustre/fid/{}", fid.file_name());
+    let opened = File::options().read(true).custom_flags(flags | libc::O_NOFOLLOW).open(&path);
+    match opened {
+        Ok(file) if !is_directory_by_fid(path.as_bytes()) => file.into_raw_fd(),
+        _ => {
+            set_errno(libc::ESTALE);
+            -1
+        }
+    }
 }
 
 /// Returns whether `path` is `.lustre/fid/FID` and the FID belongs to a directory. In the backing directory,

@@ -20,6 +20,7 @@ pub mod feed;
 pub mod file;
 #[doc(hidden)]
 pub mod guard;
+pub mod handle;
 pub mod health;
 pub mod import;
 pub mod kuc;

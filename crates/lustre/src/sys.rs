@@ -6,7 +6,7 @@
 
 use std::ffi::{CStr, OsStr};
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -17,6 +17,7 @@ use lustreapi_sys::abi::{
     hsm_user_state, lu_fid,
 };
 use lustreapi_sys::{Fid, ioctl};
+use rustix::fs::OFlags;
 use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 
 /// The largest extended attribute, and therefore the largest layout.
@@ -160,6 +161,54 @@ pub(super) fn list_attributes_by_path(path: &CStr) -> io::Result<Vec<u8>> {
         libc::llistxattr(path.as_ptr(), names.as_mut_ptr().cast(), names.len())
     })?;
     Ok(names.unwrap_or_default())
+}
+
+/// Like [`get_attribute_by_path`], but follows a link, such as one in `/proc/self/fd`.
+pub(super) fn get_attribute_of_target(path: &CStr, name: &CStr) -> io::Result<Option<Vec<u8>>> {
+    // SAFETY: both strings are NUL-terminated, and the pointer and length are those of `value`.
+    read_growing(|value| unsafe {
+        libc::getxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), value.len())
+    })
+}
+
+/// Like [`list_attributes_by_path`], but follows a link.
+pub(super) fn list_attributes_of_target(path: &CStr) -> io::Result<Vec<u8>> {
+    // SAFETY: `path` is NUL-terminated, and the pointer and length are those of `names`.
+    let names = read_growing(|names| unsafe {
+        libc::listxattr(path.as_ptr(), names.as_mut_ptr().cast(), names.len())
+    })?;
+    Ok(names.unwrap_or_default())
+}
+
+/// `struct file_handle` with a `struct lustre_file_handle` (llite_nfs.c).
+#[repr(C)]
+struct FileHandle {
+    bytes: u32,
+    handle_type: i32,
+    child: lu_fid,
+    parent: lu_fid,
+}
+
+unsafe extern "C" {
+    fn open_by_handle_at(mount: libc::c_int, handle: *mut FileHandle, flags: libc::c_int) -> libc::c_int;
+}
+
+pub(super) fn open_by_handle(root: BorrowedFd<'_>, fid: Fid, flags: OFlags) -> io::Result<OwnedFd> {
+    const FILEID_LUSTRE: i32 = 0x97;
+    let mut handle = FileHandle {
+        bytes: 2 * size_of::<lu_fid>() as u32,
+        handle_type: FILEID_LUSTRE,
+        child: fid.into(),
+        parent: Fid::default().into(),
+    };
+
+    // SAFETY: `root` stays open during the call, and `handle` has the size that its header declares.
+    let fd = unsafe { open_by_handle_at(root.as_raw_fd(), &raw mut handle, flags.bits().cast_signed()) };
+    if fd < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the call has returned a new descriptor, which nothing else owns.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
 fn read_growing(read: impl Fn(&mut [u8]) -> isize + Copy) -> io::Result<Option<Vec<u8>>> {

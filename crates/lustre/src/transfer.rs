@@ -16,7 +16,7 @@ pub use super::call::errno_of;
 use super::call::{end_of, keepalive_of};
 use super::mount::{Mount, by_fid};
 use super::restore_layout::{bytes_on_mdt, plain};
-use super::{attributes, released_layout, sys};
+use super::{attributes, handle, released_layout, sys};
 
 /// `O_LOV_DELAY_CREATE` (lustre_user.h): the new file gets no layout.
 pub const DELAY_LAYOUT: OFlags = OFlags::NOCTTY.union(OFlags::ASYNC);
@@ -24,6 +24,10 @@ pub const DELAY_LAYOUT: OFlags = OFlags::NOCTTY.union(OFlags::ASYNC);
 /// Opens the file of a request. Since Lustre 2.15, it can still be released while it is open (LU-13668).
 pub fn open(mount: &Mount, fid: Fid) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    if let Some(file) = handle::open_on_other_mdt(mount, fid, flags | OFlags::NOATIME) {
+        return Ok(file.into());
+    }
+
     let open = |flags| openat(mount.root(), by_fid(fid), flags, Mode::empty());
     let file = match open(flags | OFlags::NOATIME) {
         // NOATIME requires ownership or CAP_FOWNER.

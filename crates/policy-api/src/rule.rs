@@ -24,6 +24,8 @@ pub struct RuleState {
     pub definition: String,
     /// The value of the rule's counter of run requests when the current or last run started.
     pub run_requests: u64,
+    /// The same for the requests to empty the quarantine.
+    pub emptying_requests: u64,
     pub next_run: Timestamp,
     /// The OSTs that have passed the high watermark, alone or in their sum, and have not reached the low one
     /// since.

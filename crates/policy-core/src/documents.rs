@@ -156,6 +156,8 @@ pub struct Controls {
     pub enabled: BTreeMap<String, String>,
     /// Incrementing a counter requests a run of that rule.
     pub run_requests: BTreeMap<String, u64>,
+    /// Incrementing a counter makes that rule delete the files in its quarantine now.
+    pub emptying_requests: BTreeMap<String, u64>,
     /// Incrementing it requests a scan.
     pub scan_requests: u64,
 }

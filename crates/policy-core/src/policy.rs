@@ -113,6 +113,15 @@ pub struct Limits {
     pub max_error_percent: f64,
     /// The maximum number of unfinished requests or operations.
     pub parallel: usize,
+    pub parallel_scope: Scope,
+}
+
+/// What a number of threads or requests applies to. A number that a site has set is a total. A default grows with
+/// the file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    Total,
+    PerMdt,
 }
 
 impl Action {

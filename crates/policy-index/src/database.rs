@@ -139,6 +139,19 @@ impl std::fmt::Debug for Database {
     }
 }
 
+impl Database {
+    /// Calls `visit` with the record of each file that was deleted from a directory, whatever path that had then.
+    pub fn for_each_deleted_in(&self, parent: Fid, mut visit: impl FnMut(Deleted)) -> ports::Result<()> {
+        let mut after = None;
+        loop {
+            let page = self.read(|connection| read::deleted_in(connection, parent, after.as_ref()))?;
+            let Some((last, _)) = page.last() else { return Ok(()) };
+            after = Some(last.clone());
+            page.into_iter().for_each(|(_, file)| visit(file));
+        }
+    }
+}
+
 impl Index for Database {
     fn commit(&self, transaction: &Transaction) -> ports::Result<()> {
         if self.0.epoch.is_none() {

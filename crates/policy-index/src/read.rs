@@ -57,6 +57,28 @@ pub(crate) fn deleted_after(connection: &mut dyn Connection, after: Fid) -> Resu
     collect(connection, sql, &[Bytes(&after.encode())], decode_deleted)
 }
 
+/// A position in the index `deleted_by_parent`.
+pub(crate) type ParentKey = (Vec<u8>, Fid);
+
+/// Returns the next page of the records of the files that were deleted from a directory.
+pub(crate) fn deleted_in(
+    connection: &mut dyn Connection,
+    parent: Fid,
+    after: Option<&ParentKey>,
+) -> Result<Vec<(ParentKey, Deleted)>> {
+    let sql = "SELECT fid, path, state, data, substr(data, 1, 19) FROM deleted
+        WHERE substr(data, 1, 19) BETWEEN $1 AND $2 AND (substr(data, 1, 19), fid) > ($1, $3)
+        ORDER BY substr(data, 1, 19), fid LIMIT 1024";
+
+    // No encoded FID is the start of another.
+    let (start, after_fid) = after.cloned().unwrap_or_else(|| (parent.encode(), Fid::default()));
+    let end = [parent.encode(), vec![u8::MAX; 19]].concat();
+    collect(connection, sql, &[Bytes(&start), Bytes(&end), Bytes(&after_fid.encode())], |columns| {
+        let file = decode_deleted(columns)?;
+        Ok(((columns.bytes(4)?.to_vec(), file.fid), file))
+    })
+}
+
 /// Returns the values of the column `path` for `path` itself and for its descendants. There are two ranges,
 /// because names such as `a.txt` sort between `a` and `a/b`.
 fn path_ranges(path: &[u8]) -> Vec<Range<Vec<u8>>> {

@@ -51,6 +51,11 @@ const UPGRADE_TO_2: Dialects = Dialects {
 /// decode the new rows.
 const UPGRADE_TO_3: &str = "UPDATE policy_index SET version = 3";
 
+/// The data of a deleted file starts with the FID of its directory, in at most 19 bytes. The database maintains this
+/// index also for an older engine, so it needs no new version.
+const INDEX_DELETED_BY_PARENT: &str =
+    "CREATE INDEX IF NOT EXISTS deleted_by_parent ON deleted (substr(data, 1, 19), fid)";
+
 const LIST_TABLES: Dialects = Dialects {
     sqlite: "SELECT name FROM sqlite_schema WHERE type = 'table'",
     postgresql: "SELECT tablename::text FROM pg_tables WHERE schemaname = current_schema()",
@@ -114,6 +119,7 @@ pub(crate) fn create_or_upgrade(connection: &mut dyn Connection) -> Result {
         result => result?,
     }
     connection.script(connection.choose(crate::notices::CREATE))?;
+    connection.script(INDEX_DELETED_BY_PARENT)?;
 
     if version(connection)? == 1 {
         connection.script(connection.choose(UPGRADE_TO_2))?;

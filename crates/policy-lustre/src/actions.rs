@@ -19,13 +19,18 @@ impl Actions for Claim {
     }
 
     fn submit(&self, requests: &[Request]) -> Vec<Result<()>> {
+        // The client would split a request for several MDTs, and send its parts one after the other.
+        let lustre = &self.lustre;
+        let mdt_of = |request: &Request| lustre.mdt_index(request.fid).ok();
         let groups: Vec<_> = requests
             .chunk_by(|one, next| {
-                one.kind == next.kind && one.archive == next.archive && one.data == next.data
+                (one.kind, one.archive, &one.data, mdt_of(one))
+                    == (next.kind, next.archive, &next.data, mdt_of(next))
             })
             .flat_map(|alike| alike.chunks(file::max_files_per_request(alike[0].data.len()).unwrap_or(1)))
             .collect();
-        parallel::map(self.lustre.threads, &groups, |group| self.lustre.submit_group(group)).concat()
+        let first_fids: Vec<_> = groups.iter().map(|group| group[0].fid).collect();
+        lustre.map_by_mdt(&first_fids, |group| lustre.submit_group(groups[group])).concat()
     }
 
     fn perform(&self, operations: &[(Fid, Operation)]) -> Vec<Result<Outcome>> {

@@ -5,10 +5,11 @@ use std::io;
 
 use coordinatool_lustre::{attributes, transfer};
 use coordinatool_policy_api::time::Timestamp;
+use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType, Hsm};
 use coordinatool_system::clock::Clock;
-use rustix::fs::{AtFlags, SeekFrom, Stat, Timespec, Timestamps, fstat, seek, statat};
+use rustix::fs::{SeekFrom, Stat, Timespec, Timestamps, fstat, seek};
 use rustix::io::Errno;
 
 use crate::client::{DirectoryEntry, Lustre};
@@ -28,9 +29,9 @@ impl Lustre {
         dir_entry: &DirectoryEntry<'_>,
         mut info: FileInfo,
     ) -> io::Result<Attributes> {
-        // An unknown size is zero. `statat` gets the size and the times from the OSTs.
+        // An unknown size is zero.
         if !info.is_exact && info.attributes.size == 0 {
-            apply_stat(&mut info, &statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW)?);
+            apply_stat(&mut info, &dir_entry.stat()?);
         }
 
         if info.attributes.file_type == FileType::File && !info.is_released() {
@@ -42,25 +43,49 @@ impl Lustre {
             info.attributes.hsm = self.hsm_state(dir_entry, &info)?;
         }
 
+        self.add_xattrs(dir_entry, info.fid, &mut info.attributes)?;
+        Ok(info.attributes)
+    }
+
+    /// Completes the attributes of a `Listed::Basic`.
+    pub(crate) fn complete_one(&self, fid: Fid, mut attributes: Attributes) -> io::Result<Attributes> {
+        let inode = self.inode(fid, FileType::File)?;
+        if attributes.allocation == Allocation::Unknown {
+            // As in `allocation`, a file on a lost OST must not count as unreadable.
+            let bytes = inode.stat().ok().and_then(|stat| allocated_bytes(&stat));
+            attributes.allocation = bytes.map_or(Allocation::Final(attributes.size), |bytes| {
+                Allocation::from_osts(bytes, &attributes, Clock::new().now().into())
+            });
+        }
+        self.add_xattrs(&inode, fid, &mut attributes)?;
+        Ok(attributes)
+    }
+
+    fn add_xattrs(
+        &self,
+        dir_entry: &DirectoryEntry<'_>,
+        fid: Fid,
+        attributes: &mut Attributes,
+    ) -> io::Result<()> {
         // Undelete needs these to recreate the file.
-        if info.attributes.file_type == FileType::Symlink {
-            info.attributes.link_target = dir_entry.link_target()?;
+        if attributes.file_type == FileType::Symlink {
+            attributes.link_target = dir_entry.link_target()?;
         } else {
             let names = dir_entry.xattr_names().none_on_errno(Errno::OPNOTSUPP)?.unwrap_or_default();
-            info.attributes.saved_xattrs = saved_xattrs::read(dir_entry, info.fid, &names)?;
-            info.attributes.reference = reference::read(dir_entry, info.fid, &names)?;
+            attributes.saved_xattrs = saved_xattrs::read(dir_entry, fid, &names)?;
+            attributes.reference = reference::read(dir_entry, fid, &names)?;
         }
 
         // Drop the mode bits that would grant more access than the ACL does.
-        if let Some(acl) = saved_xattrs::access_acl(&info.attributes)? {
-            info.attributes.permissions &= acl.mode_limit();
+        if let Some(acl) = saved_xattrs::access_acl(attributes)? {
+            attributes.permissions &= acl.mode_limit();
         }
 
         // Before Lustre 2.15, the project stays unknown here.
         if self.has_project_xattr {
-            info.attributes.project = dir_entry.xattr(PROJECT_XATTR)?.as_deref().and_then(xattrs::project);
+            attributes.project = dir_entry.xattr(PROJECT_XATTR)?.as_deref().and_then(xattrs::project);
         }
-        Ok(info.attributes)
+        Ok(())
     }
 
     /// Replaces the MDT's estimates of the size and times with the values of the OSTs.
@@ -94,23 +119,35 @@ impl Lustre {
     }
 }
 
+/// Returns the attributes for a `Listed::Basic`, or `None` if the file is not of that kind.
+pub(crate) fn basic_attributes(info: &FileInfo) -> Option<Attributes> {
+    let file = &info.attributes;
+    if file.file_type != FileType::File || file.size == 0 || info.has_hsm_state || info.is_released() {
+        return None;
+    }
+    Some(Attributes { allocation: allocation_on_mdt(info).unwrap_or_default(), ..file.clone() })
+}
+
+fn allocation_on_mdt(info: &FileInfo) -> Option<Allocation> {
+    if info.is_exact {
+        return Some(Allocation::Final(info.allocated_bytes_on_mdt));
+    }
+    Allocation::from_lazy_blocks(info.allocated_bytes_on_mdt, info.attributes.size)
+}
+
 /// Returns the space of a regular file on the OSTs.
 fn allocation(dir_entry: &DirectoryEntry<'_>, info: &FileInfo) -> Allocation {
     let from_osts = |bytes| Allocation::from_osts(bytes, &info.attributes, Clock::new().now().into());
     if let Some(bytes) = info.allocated_bytes {
         return from_osts(bytes);
     }
-    if info.is_exact {
-        return Allocation::Final(info.allocated_bytes_on_mdt);
-    }
-    if let Some(allocation) = Allocation::from_lazy_blocks(info.allocated_bytes_on_mdt, info.attributes.size)
-    {
+    if let Some(allocation) = allocation_on_mdt(info) {
         return allocation;
     }
 
     // If the OSTs cannot be queried, use the MDT's block count instead of failing. No rule depends on the
     // block count, and a file on a lost OST must not count as unreadable.
-    let stat = statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW);
+    let stat = dir_entry.stat();
     stat.ok()
         .and_then(|stat| allocated_bytes(&stat))
         .map_or(Allocation::Final(info.allocated_bytes_on_mdt), from_osts)

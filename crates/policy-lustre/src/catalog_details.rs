@@ -8,12 +8,12 @@ use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::catalog::{CatalogEntry, DirectoryLayout, SpecialFile};
 use coordinatool_policy_core::file::FileType;
 use coordinatool_policy_core::ports::{CatalogDetails, Result};
-use coordinatool_system::parallel;
 use rustix::fs::{self, AtFlags};
 use rustix::io::Errno;
 
 use crate::client::{DirectoryEntry, Lustre};
 use crate::errors::IoResultExt;
+use crate::locate::{Located, Locator};
 use crate::names::Names;
 use crate::saved_xattrs;
 use crate::walk::Tree;
@@ -24,10 +24,13 @@ const MAX_XATTR_BYTES: usize = 256 << 10;
 impl CatalogDetails for Lustre {
     fn add_details(&self, entries: &[&CatalogEntry]) -> Vec<Result<Option<CatalogEntry>>> {
         let names = Names::new(self);
+        let locator = Locator::default();
+        let fids: Vec<_> = entries.iter().map(|entry| entry.fid).collect();
         // The first attempt fails if the file is deleted or moved between two calls.
-        parallel::map(self.threads, entries, |entry| {
-            self.with_details(entry, &names)
-                .or_else(|_| self.with_details(entry, &names))
+        self.map_by_mdt(&fids, |position| {
+            let entry = entries[position];
+            self.with_details(entry, &locator, &names)
+                .or_else(|_| self.with_details(entry, &Locator::default(), &names))
                 .or_cannot(|| format!("read the file {}", entry.fid))
         })
     }
@@ -35,12 +38,19 @@ impl CatalogDetails for Lustre {
 
 impl Lustre {
     /// Returns `None` if the file is deleted. Queries only what the entry's kind needs.
-    fn with_details(&self, entry: &CatalogEntry, names: &Names<'_>) -> io::Result<Option<CatalogEntry>> {
-        let Some(info) = self.info(entry.fid)? else { return Ok(None) };
+    fn with_details(
+        &self,
+        entry: &CatalogEntry,
+        locator: &Locator,
+        names: &Names,
+    ) -> io::Result<Option<CatalogEntry>> {
+        let Some(Located { info, .. }) = locator.locate(self, entry.fid, entry.names.first())? else {
+            return Ok(None);
+        };
         if info.attributes.links == 0 {
             return Ok(None);
         }
-        let dir_entry = self.entry_by_fid(entry.fid)?;
+        let dir_entry = self.inode(entry.fid, info.attributes.file_type)?;
         let mut entry = entry.clone();
 
         if entry.attributes.has_several_names() {

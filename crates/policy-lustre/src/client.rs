@@ -5,19 +5,25 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
+use coordinatool_lustre::handle::Handle;
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::permissions::{Access, User};
 use coordinatool_lustre::{attributes, entry, targets};
 use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_core::file::FileType;
+use coordinatool_policy_core::policy::Scope;
 use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_policy_core::{Fid, paths};
-use rustix::fs::{Mode, OFlags, openat};
+use rustix::fs::{AtFlags, Mode, OFlags, Stat, linkat, openat, readlinkat, statat};
 use rustix::io::Errno;
 
 use crate::attributes::PROJECT_XATTR;
 use crate::errors::{IoResultExt, unknown_format};
 use crate::formats::file_info::FileInfo;
+use crate::per_mdt::Mdts;
+use crate::recent_batches::RecentBatches;
 
 pub(crate) const DIRECTORY_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
 
@@ -29,9 +35,14 @@ pub(crate) const DIRECTORY_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEX
 pub struct Lustre {
     pub(crate) mount: Arc<Mount>,
     /// `.lustre/fid`.
-    fid_directory: Arc<OwnedFd>,
+    pub(crate) fid_directory: Arc<OwnedFd>,
     pub(crate) root: Fid,
     pub(crate) threads: usize,
+    pub(crate) thread_scope: Scope,
+    /// See [`Self::with_patience`].
+    pub(crate) patience: Duration,
+    pub(crate) known_mdts: Arc<Mdts>,
+    pub(crate) recent_batches: Arc<RecentBatches>,
     /// Lustre 2.15 and later.
     pub(crate) has_project_xattr: bool,
     pub(crate) caches_xattrs: bool,
@@ -71,6 +82,10 @@ impl Lustre {
             fid_directory: Arc::new(fid_directory),
             root,
             threads,
+            thread_scope: Scope::Total,
+            patience: Duration::MAX,
+            known_mdts: Arc::default(),
+            recent_batches: Arc::default(),
             has_project_xattr,
             caches_xattrs,
             user: None,
@@ -108,6 +123,13 @@ impl Lustre {
         DirectoryEntry::new(self.fid_directory.as_fd(), fid.file_name())
     }
 
+    /// Like [`Self::entry_by_fid`], for a file whose type is known. Unless it is a directory, the reads of its
+    /// attributes then need no request to MDT0000.
+    pub(crate) fn inode(&self, fid: Fid, file_type: FileType) -> io::Result<DirectoryEntry<'_>> {
+        let handle = if file_type == FileType::Directory { None } else { Handle::of(&self.mount, fid) };
+        Ok(DirectoryEntry { handle, ..self.entry_by_fid(fid)? })
+    }
+
     /// Returns `None` only if the MDT reports that the file does not exist.
     pub(crate) fn info(&self, fid: Fid) -> io::Result<Option<FileInfo>> {
         let info = self.entry_by_fid(fid)?.info().none_on_errno(Errno::NOENT)?;
@@ -124,10 +146,22 @@ impl Lustre {
         self.walk_to(path, DIRECTORY_FLAGS)
     }
 
-    /// Like [`Self::directory_at`], and opens each directory on the way with `flags`.
+    /// Like [`Self::directory_at`]. Listing the directory leaves its atime as it is.
+    pub(crate) fn directory_to_read(&self, path: &[u8]) -> io::Result<OwnedFd> {
+        // The root descriptor is shared, and so is its position in the listing.
+        if path.is_empty() {
+            return Ok(openat(self.mount.root(), c".", DIRECTORY_FLAGS | OFlags::NOATIME, Mode::empty())?);
+        }
+        self.walk_to(path, DIRECTORY_FLAGS | OFlags::NOATIME)
+    }
+
+    /// Like [`Self::directory_at`], with these `flags`.
     pub(crate) fn walk_to(&self, path: &[u8], flags: OFlags) -> io::Result<OwnedFd> {
         let mut directory = self.mount.clone_root()?;
-        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+        let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).peekable();
+        while let Some(name) = names.next() {
+            // Opening a directory on the way would cost two requests.
+            let flags = if names.peek().is_some() { OFlags::PATH | OFlags::DIRECTORY } else { flags };
             directory = DirectoryEntry::new(directory.as_fd(), name)?.open(flags)?;
         }
         Ok(directory)
@@ -177,6 +211,8 @@ fn explain_probe_error(error: io::Error) -> io::Error {
 pub(crate) struct DirectoryEntry<'a> {
     pub directory: BorrowedFd<'a>,
     pub name: CString,
+    /// If present, the methods use it in place of the name where they can.
+    handle: Option<Handle>,
 }
 
 impl<'a> DirectoryEntry<'a> {
@@ -188,7 +224,7 @@ impl<'a> DirectoryEntry<'a> {
                 "the path contains `.`, `..` or an invalid name",
             ));
         }
-        Ok(Self { directory, name: CString::new(name)? })
+        Ok(Self { directory, name: CString::new(name)?, handle: None })
     }
 
     /// Queries the MDT, bypassing the client's caches.
@@ -202,16 +238,41 @@ impl<'a> DirectoryEntry<'a> {
     }
 
     pub(crate) fn xattr(&self, attribute: &CStr) -> io::Result<Option<Vec<u8>>> {
-        entry::xattr(self.directory, &self.name, attribute)
+        match &self.handle {
+            Some(handle) => handle.xattr(attribute),
+            None => entry::xattr(self.directory, &self.name, attribute),
+        }
     }
 
     /// Returns the names of the extended attributes, each with a final NUL.
     pub(crate) fn xattr_names(&self) -> io::Result<Vec<u8>> {
-        entry::xattr_names(self.directory, &self.name)
+        match &self.handle {
+            Some(handle) => handle.xattr_names(),
+            None => entry::xattr_names(self.directory, &self.name),
+        }
     }
 
     pub(crate) fn link_target(&self) -> io::Result<Vec<u8>> {
-        Ok(rustix::fs::readlinkat(self.directory, &self.name, Vec::new())?.into_bytes())
+        let (start, name) = self.start_and_name();
+        Ok(readlinkat(start, name, Vec::new())?.into_bytes())
+    }
+
+    /// Gets the size and the times from the OSTs.
+    pub(crate) fn stat(&self) -> io::Result<Stat> {
+        let (start, name) = self.start_and_name();
+        Ok(statat(start, name, AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH)?)
+    }
+
+    /// Gives the file the further name `new`.
+    pub(crate) fn link(&self, new: &DirectoryEntry<'_>) -> io::Result<()> {
+        match &self.handle {
+            Some(handle) => handle.link(new.directory, &new.name),
+            None => Ok(linkat(self.directory, &self.name, new.directory, &new.name, AtFlags::empty())?),
+        }
+    }
+
+    fn start_and_name(&self) -> (BorrowedFd<'_>, &CStr) {
+        self.handle.as_ref().map_or((self.directory, &self.name), |handle| (handle.as_fd(), c""))
     }
 
     pub(crate) fn open(&self, flags: OFlags) -> io::Result<OwnedFd> {

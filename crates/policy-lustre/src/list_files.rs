@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use coordinatool_lustre::guard::open_trusted_directory;
 use coordinatool_policy_core::ports::{Draft, PublishedLists, Result};
@@ -34,7 +34,12 @@ pub struct ListFiles<'a>(pub &'a Lustre);
 
 impl ListFiles<'_> {
     pub fn path(&self, rule: &str, owner: u32) -> PathBuf {
-        self.0.mount_point().join(LIST_DIRECTORY).join(rule).join(owner.to_string())
+        Self::path_below(self.0.mount_point(), rule, owner)
+    }
+
+    /// Returns the path of a list on a client that has the file system at `mount_point`.
+    pub fn path_below(mount_point: &Path, rule: &str, owner: u32) -> PathBuf {
+        mount_point.join(LIST_DIRECTORY).join(rule).join(owner.to_string())
     }
 
     pub fn rules(&self) -> Result<Vec<String>> {

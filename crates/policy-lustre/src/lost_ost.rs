@@ -55,6 +55,8 @@ struct FilesOnOsts<'a> {
 }
 
 impl Tree for FilesOnOsts<'_> {
+    type Entry = Entry;
+
     fn open_directory(&self, fid: Fid) -> io::Result<Option<OwnedFd>> {
         self.lustre.open_directory(fid)
     }

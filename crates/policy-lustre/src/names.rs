@@ -37,15 +37,18 @@ pub(crate) fn is_internal(path: &[u8]) -> bool {
 }
 
 /// Resolves the names of one batch of files.
-pub(crate) struct Names<'a> {
-    lustre: &'a Lustre,
+pub(crate) struct Names {
+    lustre: Lustre,
     /// The results of [`Self::visible_directory`].
     parents: Mutex<HashMap<Fid, Option<Fid>>>,
 }
 
-impl<'a> Names<'a> {
-    pub(crate) fn new(lustre: &'a Lustre) -> Self {
-        Self { lustre, parents: Mutex::new(HashMap::from([(lustre.root, Some(lustre.root))])) }
+impl Names {
+    pub(crate) fn new(lustre: &Lustre) -> Self {
+        Self {
+            lustre: lustre.clone(),
+            parents: Mutex::new(HashMap::from([(lustre.root, Some(lustre.root))])),
+        }
     }
 
     /// Returns one current name of a file. Its parent is the directory that users see, and not a stripe of
@@ -64,7 +67,7 @@ impl<'a> Names<'a> {
         // The xattr `trusted.link` lists the file's names. An unlink does not invalidate the client's cached
         // value (`mdt_reint_unlink`), so with several names, each must be checked. A single name must be the
         // current one.
-        let mut links = self.links(file.fid)?;
+        let mut links = links_of(&self.lustre.inode(file.fid, file.attributes.file_type)?)?;
         let may_be_stale = links.len() > 1;
         let batch_names = self.remove_batch_names(file.fid, &mut links)?;
         file.attributes.links = file.attributes.links.saturating_sub(batch_names).max(1);
@@ -168,10 +171,7 @@ impl<'a> Names<'a> {
     }
 
     fn links(&self, fid: Fid) -> io::Result<Vec<Link>> {
-        let Some(value) = self.lustre.entry_by_fid(fid)?.xattr(c"trusted.link")? else {
-            return Ok(Vec::new());
-        };
-        xattrs::links(&value).ok_or_else(|| unknown_format("trusted.link"))
+        links_of(&self.lustre.entry_by_fid(fid)?)
     }
 
     fn leads_to(&self, link: &Link, fid: Fid) -> io::Result<bool> {
@@ -243,6 +243,11 @@ impl<'a> Names<'a> {
         let opened = rustix::fs::openat(&directory, c".", DIRECTORY_FLAGS, Mode::empty())?;
         attributes::fid(opened).map(Some)
     }
+}
+
+fn links_of(file: &DirectoryEntry<'_>) -> io::Result<Vec<Link>> {
+    let Some(value) = file.xattr(c"trusted.link")? else { return Ok(Vec::new()) };
+    xattrs::links(&value).ok_or_else(|| unknown_format("trusted.link"))
 }
 
 impl Lustre {

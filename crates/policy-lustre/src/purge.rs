@@ -12,13 +12,12 @@ use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::file::{Details, FileType};
 use coordinatool_policy_core::ports::{
     Creation, Credentials, DirectoryPath, Error, Examined, InodeUsage, Lookup, Needs, Parent, Place,
-    PurgeFiles, Removal, Result,
+    PurgeFiles, Removal, Result, Sought, TimeSource,
 };
-use coordinatool_policy_core::purge::batch::{DataOnMdt, Name};
+use coordinatool_policy_core::purge::batch::{DataOnMdt, Name, PurgedFile, QuarantineBatch};
 use coordinatool_policy_core::{Fid, paths};
-use coordinatool_system::parallel;
 use parking_lot::Mutex;
-use rustix::fs::{AtFlags, Dir, StatVfsMountFlags, fstat, fstatvfs, statat};
+use rustix::fs::{Dir, OFlags, StatVfsMountFlags, fstat, fstatvfs};
 use rustix::io::Errno;
 
 use crate::attributes::{PROJECT_XATTR, apply_stat};
@@ -28,6 +27,7 @@ use crate::errors::{IoResultExt, quoted};
 use crate::file_system::read_tested_xattr;
 use crate::formats::file_info::FileInfo;
 use crate::formats::xattrs;
+use crate::locate::{Located, Locator, OpenDirectory};
 use crate::quarantine::place_of;
 use crate::walk::Tree;
 use crate::{mds_clock, project_links};
@@ -40,38 +40,60 @@ const MAX_FIDS_PER_REQUEST: usize = 128;
 type Parents = Mutex<HashMap<Vec<u8>, Arc<Mutex<Option<Parent>>>>>;
 
 impl PurgeFiles for Lustre {
-    fn examine(&self, fids: &[Fid], needs: &Needs) -> Vec<Result<Lookup<Examined>>> {
-        let parents = Parents::default();
-        self.read_each(fids, |info| self.examine_one(info, needs, &parents).map(Lookup::Found))
+    fn examine(&self, files: &[Sought], needs: &Needs) -> Vec<Result<Lookup<Examined>>> {
+        let (locator, parents, needs) = (Locator::default(), Parents::default(), needs.clone());
+        let mut order = Vec::from_iter(0..files.len());
+        order.sort_by_key(|position| files[*position].link.as_ref().map(|link| link.parent));
+
+        let by_directory =
+            order.iter().map(|position| (files[*position].fid, files[*position].clone())).collect();
+        let results = self.read_by_mdt(by_directory, move |lustre, _, file| {
+            lustre.read_file(&locator, &file, |file| {
+                lustre.examine_one(file, &needs, &parents).map(Lookup::Found)
+            })
+        });
+        in_original_order(order, results)
     }
 
-    fn first_places(&self, files: &[(Fid, usize)]) -> Vec<Result<Option<Vec<Place>>>> {
-        parallel::map(self.threads, files, |&(fid, count)| {
-            let places = (0..count as u32).map(|link| {
-                let path = self.path(fid, link).none_on_errno(Errno::NOENT)?.flatten();
-                Ok(path.map(place_of))
-            });
-            places.collect::<io::Result<_>>().or_cannot(|| format!("read the names of {fid}"))
-        })
+    fn have_same_names(&self, batch: &QuarantineBatch, files: &[&PurgedFile]) -> Vec<Result<bool>> {
+        let locator = Locator::default();
+        let mut order = Vec::from_iter(0..files.len());
+        order.sort_by_key(|position| files[*position].names.first().map(|name| name.parent));
+
+        let fids: Vec<_> = order.iter().map(|position| files[*position].fid).collect();
+        let results = self.map_by_mdt(&fids, |turn| {
+            let file = files[order[turn]];
+            if self.has_its_name_and_one_more(&locator, file) {
+                return Ok(true);
+            }
+            self.starts_with_names(file, batch).or_cannot(|| format!("read the names of {}", file.fid))
+        });
+        in_original_order(order, results)
     }
 
     fn directory_paths(&self, directories: &[Fid]) -> Vec<Result<DirectoryPath>> {
-        parallel::map(self.threads, directories, |&fid| {
+        self.map_by_mdt(directories, |position| {
+            let fid = directories[position];
             self.directory_path(fid).or_cannot(|| format!("read the path of the directory {fid}"))
         })
     }
 
     fn remove(&self, fids: &[Fid], credentials: Credentials, within: Duration) -> Result<Vec<Removal>> {
         let started = Instant::now();
-        let request_fids =
-            fids.len().div_ceil(self.threads.max(1)).clamp(MIN_FIDS_PER_REQUEST, MAX_FIDS_PER_REQUEST);
-        let requests: Vec<_> = fids.chunks(request_fids).collect();
+        let threads = self.threads_for(fids).max(1);
+        let request_fids = fids.len().div_ceil(threads).clamp(MIN_FIDS_PER_REQUEST, MAX_FIDS_PER_REQUEST);
 
-        let replies = parallel::map(self.threads, &requests, |fids| {
+        // The client would split a request for several MDTs, and wait for the slowest of them.
+        let lanes = self.positions_by_mdt(fids.iter().copied());
+        let requests: Vec<_> = lanes.values().flat_map(|positions| positions.chunks(request_fids)).collect();
+        let first_fids: Vec<_> = requests.iter().map(|positions| fids[positions[0]]).collect();
+
+        let replies = self.map_by_mdt(&first_fids, |request| {
+            let fids: Vec<_> = requests[request].iter().map(|position| fids[*position]).collect();
             if started.elapsed() >= within {
                 return Ok(vec![Removal::TooLate; fids.len()]);
             }
-            let results = match with_credentials(credentials, || removal::remove(&self.mount, fids))
+            let results = match with_credentials(credentials, || removal::remove(&self.mount, &fids))
                 .or_cannot(|| "change the credentials, which needs CAP_SETUID and CAP_SETGID".to_owned())
             {
                 Ok(results) => results.or_cannot(|| "remove files by FID".to_owned())?,
@@ -79,7 +101,8 @@ impl PurgeFiles for Lustre {
             };
             Ok(fids.iter().zip(results).map(|(fid, result)| classify(*fid, result)).collect())
         });
-        Ok(replies.into_iter().collect::<Result<Vec<_>>>()?.concat())
+        let removals = replies.into_iter().collect::<Result<Vec<_>>>()?.concat();
+        Ok(in_original_order(requests.concat(), removals))
     }
 
     /// The directory is found by its FID, because a user can have put another one at its path.
@@ -107,6 +130,13 @@ impl PurgeFiles for Lustre {
     }
 }
 
+/// `order` has the original position of each result.
+fn in_original_order<T>(order: Vec<usize>, results: Vec<T>) -> Vec<T> {
+    let mut results: Vec<_> = order.into_iter().zip(results).collect();
+    results.sort_unstable_by_key(|(position, _)| *position);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
 fn classify(fid: Fid, result: std::result::Result<(), Errno>) -> Removal {
     match result {
         Ok(()) => Removal::Removed,
@@ -117,14 +147,6 @@ fn classify(fid: Fid, result: std::result::Result<(), Errno>) -> Removal {
 }
 
 impl Lustre {
-    /// Returns a handle whose calls work on this many files in parallel.
-    #[must_use]
-    pub fn with_threads(&self, threads: usize) -> Self {
-        let mut lustre = self.clone();
-        lustre.threads = threads;
-        lustre
-    }
-
     /// A client that is mounted with `noatime` or read-only records no reads (`file_is_noatime`).
     pub fn records_reads(&self) -> Result<bool> {
         let mount =
@@ -133,16 +155,27 @@ impl Lustre {
     }
 
     /// Unlike `inspect`, this reads no attribute that the policy does not test, because each costs a request.
-    fn examine_one(&self, mut info: FileInfo, needs: &Needs, parents: &Parents) -> io::Result<Examined> {
+    fn examine_one(&self, file: Located, needs: &Needs, parents: &Parents) -> io::Result<Examined> {
+        let paths = self.paths_of(&file)?;
+        let Located { mut info, name } = file;
         let fid = info.fid;
-        let dir_entry = self.entry_by_fid(fid)?;
         let file_type = info.attributes.file_type;
         let data_on_mdt = DataOnMdt::of(&info.attributes);
 
+        // An estimate of zero may only mean that the MDT has none.
+        let queries_osts =
+            !info.is_exact && (needs.times == TimeSource::MdtAndOsts || info.attributes.size == 0);
+        if queries_osts && let Some(only) = &name {
+            // This gets the inode and its lock in one request. The handle and `stat` would need one each.
+            drop(only.entry()?.open(OFlags::PATH));
+        }
+        let needs_inode = queries_osts || info.has_hsm_state || needs.project || !needs.xattrs.is_empty();
+        let dir_entry = if needs_inode { self.inode(fid, file_type)? } else { self.entry_by_fid(fid)? };
+
         // The OSTs have the time of a write, and possibly of a read, that the MDT has not learned of.
-        if !info.is_exact {
+        if queries_osts {
             let mtime_on_mdt = info.attributes.mtime;
-            apply_stat(&mut info, &statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW)?);
+            apply_stat(&mut info, &dir_entry.stat()?);
             info.attributes.mtime = info.attributes.mtime.max(mtime_on_mdt);
         }
         if info.has_hsm_state {
@@ -160,11 +193,14 @@ impl Lustre {
             }
         }
 
-        let places: Option<Vec<_>> =
-            self.paths(&info)?.map(|paths| paths.into_iter().map(place_of).collect());
+        let places: Option<Vec<_>> = paths.map(|paths| paths.into_iter().map(place_of).collect());
         let paths = places.as_deref().and_then(visible_paths);
-        let parents: Vec<Parent> =
-            paths.iter().flatten().map(|path| self.parent_of(path, parents)).collect::<io::Result<_>>()?;
+        let directory = name.as_ref().map(|only| &*only.directory);
+        let parents: Vec<Parent> = paths
+            .iter()
+            .flatten()
+            .map(|path| self.parent_of(path, directory, parents))
+            .collect::<io::Result<_>>()?;
 
         Ok(Examined {
             is_empty_directory: file_type == FileType::Directory && self.is_empty(fid)?,
@@ -196,19 +232,48 @@ impl Lustre {
         })
     }
 
-    fn parent_of(&self, path: &[u8], parents: &Parents) -> io::Result<Parent> {
+    /// `open` is the directory of `path`, if the caller has it.
+    fn parent_of(&self, path: &[u8], open: Option<&OpenDirectory>, parents: &Parents) -> io::Result<Parent> {
         let path = paths::split(path).0;
         let known = Arc::clone(parents.lock().entry(path.to_vec()).or_default());
         let mut known = known.lock();
-        if let Some(parent) = *known {
+        if let Some(parent) = known.filter(|parent| open.is_none_or(|open| open.fid == parent.fid)) {
             return Ok(parent);
         }
 
-        let directory = self.directory_at(path)?;
+        let directory = match open {
+            Some(open) => open.fd.try_clone()?,
+            None => self.directory_at(path)?,
+        };
         let stat = fstat(&directory)?;
         let permissions = (stat.st_mode & 0o7777) as u16;
         let fid = attributes::fid(directory)?;
         Ok(*known.insert(Parent { fid, uid: stat.st_uid, gid: stat.st_gid, permissions }))
+    }
+
+    /// Tests a file with one recorded name in a single request. Its second link is the one in the batch, so it has no
+    /// other name. If it has lost the name and got it back, the name now follows the batch's, where the removal stops.
+    fn has_its_name_and_one_more(&self, locator: &Locator, file: &PurgedFile) -> bool {
+        let [Name { parent, path }] = file.names.as_slice() else { return false };
+        let (directory_path, name) = paths::split(path);
+        let Some(directory) = locator.directory_of(self, *parent) else { return false };
+
+        let info = DirectoryEntry::new(directory.fd.as_fd(), name).and_then(|entry| entry.info());
+        directory.path == directory_path
+            && info.is_ok_and(|info| info.fid == file.fid && info.attributes.links == 2)
+    }
+
+    /// Reads the file's names in the order in which `rmfid` takes them.
+    fn starts_with_names(&self, file: &PurgedFile, batch: &QuarantineBatch) -> io::Result<bool> {
+        let recorded = file.names.iter().map(|name| Place::Visible(name.path.clone()));
+        for (link, expected) in (0..).zip(recorded.chain([Place::InQuarantine(batch.clone())])) {
+            if self.path(file.fid, link).none_on_errno(Errno::NOENT)?.flatten().map(place_of)
+                != Some(expected)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn directory_path(&self, directory: Fid) -> io::Result<DirectoryPath> {

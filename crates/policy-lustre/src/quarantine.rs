@@ -18,13 +18,11 @@ use coordinatool_lustre::attributes;
 use coordinatool_lustre::removal::{self, set_append_only};
 use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::Attributes;
+use coordinatool_policy_core::file::{Attributes, FileType};
 use coordinatool_policy_core::ports::{Linking, Place, Quarantine, Result};
 use coordinatool_policy_core::purge::batch::{self, QuarantineBatch};
 use coordinatool_system::parallel;
-use rustix::fs::{
-    AtFlags, Dir, Mode, Uid, fchmod, fchown, fsync, linkat, mkdirat, renameat, symlinkat, unlinkat,
-};
+use rustix::fs::{AtFlags, Dir, Mode, Uid, fchmod, fchown, fsync, mkdirat, renameat, symlinkat, unlinkat};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
@@ -171,13 +169,14 @@ impl Quarantine for Lustre {
     fn link(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Linking>> {
         let results = self.for_each_in_batch(batch, fids, "link", |fid, name| {
             let name = name.ok_or(Errno::NOENT)?;
-            let file = self.entry_by_fid(fid)?;
+            // A batch never has a directory.
+            let file = self.inode(fid, FileType::File)?;
             self.with_reserve(|| {
-                match linkat(file.directory, &file.name, name.directory, &name.name, AtFlags::empty()) {
+                match file.link(name).map_err(|error| (Errno::from_io_error(&error), error)) {
                     Ok(()) => Ok(Linking::Linked),
-                    Err(Errno::NOENT | Errno::STALE) => Ok(Linking::Gone),
-                    Err(Errno::PERM) => Ok(Linking::Protected),
-                    Err(errno) => Err(errno),
+                    Err((Some(Errno::NOENT | Errno::STALE), _)) => Ok(Linking::Gone),
+                    Err((Some(Errno::PERM), _)) => Ok(Linking::Protected),
+                    Err((_, error)) => Err(error),
                 }
             })
         });
@@ -185,8 +184,11 @@ impl Quarantine for Lustre {
         // Sync the top directory too, because the batch's record can be on a different MDT from the files.
         let synced = self.in_batch(batch, "sync", |top| {
             let mut directories = vec![top.try_clone()?];
-            for name in names_with_prefix(top, MDT_PREFIX)? {
-                directories.push(open_below(top, &name)?);
+            for (mdt, positions) in self.positions_by_mdt(fids.iter().copied()) {
+                let directory = open_below(top, &mdt_directory(mdt.ok_or(Errno::NOENT)?.0))?;
+                let files = positions.into_iter().map(|position| fids[position]).collect();
+                self.recent_batches.add(directory.try_clone()?, files);
+                directories.push(directory);
             }
             self.for_each(&directories, |directory| Ok(fsync(directory)?))
         });
@@ -229,7 +231,8 @@ impl Lustre {
             self.with_reserve(|| symlinkat(part, top, record_part(number)))?;
         }
 
-        let mdts: BTreeSet<_> = fids.iter().map(|fid| self.mount.mdt_of(*fid)).collect::<io::Result<_>>()?;
+        let mdts: BTreeSet<_> =
+            fids.iter().map(|fid| self.mdt_index(*fid).map(|mdt| mdt.0)).collect::<io::Result<_>>()?;
         let top_path = format!("{STATE_DIRECTORY}/{QUARANTINE}/{batch}");
         self.for_each(&Vec::from_iter(mdts), |mdt| {
             // The MDT of a file would not reliably see the flag of a striped or remote directory, and each link
@@ -325,38 +328,23 @@ impl Lustre {
         work: impl Fn(Fid, Option<&DirectoryEntry<'_>>) -> io::Result<T> + Sync,
     ) -> Vec<Result<T>> {
         let results = self.in_batch(batch, "open", |top| {
-            let mdts: Vec<_> = fids.iter().map(|fid| self.mount.mdt_of(*fid)).collect::<io::Result<_>>()?;
+            let mdts: Vec<_> =
+                fids.iter().map(|fid| self.mdt_index(*fid).map(|mdt| mdt.0)).collect::<io::Result<_>>()?;
             let mut directories = BTreeMap::new();
             for mdt in BTreeSet::from_iter(&mdts) {
                 directories.insert(*mdt, open_below(top, &mdt_directory(*mdt)).none_on_errno(Errno::NOENT)?);
             }
 
-            let mut results = parallel::map(self.threads, &in_turns(&mdts), |&position| {
+            Ok(self.map_by_mdt(fids, |position| {
                 let fid = fids[position];
                 let directory = directories.get(&mdts[position]).and_then(Option::as_ref);
                 let name = directory.map(|fd| DirectoryEntry::new(fd.as_fd(), batch::file_name(fid)));
                 let result = name.transpose().and_then(|name| work(fid, name.as_ref()));
-                (position, result.or_cannot(|| format!("{verb} {fid} in the batch {batch}")))
-            });
-            results.sort_by_key(|(position, _)| *position);
-            Ok(results.into_iter().map(|(_, result)| result).collect())
+                result.or_cannot(|| format!("{verb} {fid} in the batch {batch}"))
+            }))
         });
         results.unwrap_or_else(|error| vec![Err(error); fids.len()])
     }
-}
-
-/// Returns the indexes into `mdts`, in an order that alternates between the MDTs. Linux adds only one name at
-/// a time to a directory, so in another order all threads could wait for the directory of one MDT.
-fn in_turns(mdts: &[u32]) -> Vec<usize> {
-    let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
-    let mut turns = Vec::new();
-    for (position, mdt) in mdts.iter().enumerate() {
-        let count = counts.entry(*mdt).or_default();
-        *count += 1;
-        turns.push((*count, position));
-    }
-    turns.sort_unstable();
-    turns.into_iter().map(|(_, position)| position).collect()
 }
 
 /// Makes a directory sticky and read-only. Removing a name then needs `CAP_DAC_OVERRIDE`, and also

@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::Entry;
 use coordinatool_policy_core::ports::{Error, Result};
 use parking_lot::Mutex;
 use rustix::fs::{Dir, DirEntry};
@@ -26,21 +25,28 @@ const CHUNK_NAMES: usize = 64;
 
 /// The calls of a walk that depend on the type of the file system.
 pub trait Tree: Sync {
+    type Entry: Send;
+
     /// Returns `None` if the directory was deleted.
     fn open_directory(&self, fid: Fid) -> io::Result<Option<OwnedFd>>;
 
     /// Returns `None` if the entry was deleted or is to be omitted.
-    fn read_entry(&self, directory: BorrowedFd<'_>, parent: Fid, name: &CStr) -> io::Result<Option<Entry>>;
+    fn read_entry(
+        &self,
+        directory: BorrowedFd<'_>,
+        parent: Fid,
+        name: &CStr,
+    ) -> io::Result<Option<Self::Entry>>;
 }
 
 /// Passes the entries of `directories` to `sink` in batches, without descending into subdirectories. Returns
 /// one result per directory, with its first error. A deleted directory counts as empty. The call itself fails
 /// only if `sink` does, which runs on the calling thread.
-pub fn list(
-    tree: &impl Tree,
+pub fn list<T: Tree>(
+    tree: &T,
     threads: usize,
     directories: &[Fid],
-    sink: &mut dyn FnMut(Vec<Entry>) -> Result<()>,
+    sink: &mut dyn FnMut(Vec<T::Entry>) -> Result<()>,
 ) -> Result<Vec<Result<()>>> {
     let walk = Walk {
         tree,
@@ -76,16 +82,16 @@ pub fn list(
     Ok(walk.listings.into_iter().map(Listing::into_result).collect())
 }
 
-struct Walk<'a, T> {
+struct Walk<'a, T: Tree> {
     tree: &'a T,
     listings: Vec<Listing>,
     next_listing: AtomicUsize,
-    batch: Mutex<Vec<Entry>>,
+    batch: Mutex<Vec<T::Entry>>,
     sink_failed: AtomicBool,
 }
 
 impl<T: Tree> Walk<'_, T> {
-    fn read_directories(&self, sender: &SyncSender<Vec<Entry>>) {
+    fn read_directories(&self, sender: &SyncSender<Vec<T::Entry>>) {
         let own = std::iter::from_fn(|| self.listings.get(self.next_listing.fetch_add(1, Ordering::Relaxed)));
         for listing in own.chain(&self.listings) {
             while !self.sink_failed.load(Ordering::Relaxed)
@@ -119,7 +125,7 @@ enum Progress {
 
 impl Listing {
     /// Returns `None` at the end of the directory. An unreadable entry does not hide the others.
-    fn read_chunk(&self, tree: &impl Tree) -> Option<Vec<Entry>> {
+    fn read_chunk<T: Tree>(&self, tree: &T) -> Option<Vec<T::Entry>> {
         let fid = self.fid;
         let chunk = self.take_names(tree).or_cannot(|| format!("list the directory {fid}"));
         let (directory, names) = self.note_error(chunk)?;
@@ -170,6 +176,7 @@ mod tests {
     use std::thread::ThreadId;
     use std::time::Duration;
 
+    use coordinatool_policy_core::file::Entry;
     use parking_lot::Condvar;
     use rustix::io::Errno;
 
@@ -200,6 +207,8 @@ mod tests {
     }
 
     impl Tree for Plain {
+        type Entry = Entry;
+
         fn open_directory(&self, fid: Fid) -> io::Result<Option<OwnedFd>> {
             File::open(self.root.path().join(fid.file_name())).map(OwnedFd::from).none_on_errno(Errno::NOENT)
         }

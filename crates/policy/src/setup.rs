@@ -88,7 +88,8 @@ pub fn load(path: &Path) -> Result<Config> {
 }
 
 pub fn open_lustre(config: &Config) -> Result<Lustre> {
-    Ok(Lustre::open(&config.mount, config.scan_threads)?)
+    let lustre = Lustre::open(&config.mount, config.scan_threads)?;
+    Ok(lustre.with_threads(config.scan_threads, config.scan_threads_scope))
 }
 
 /// Opens the index for a command. Fails if it belongs to another file system.

@@ -48,6 +48,35 @@ fn a_tree_comes_back_right_after_its_deletion() {
 }
 
 #[test]
+fn files_come_back_under_the_present_name_of_their_directory() {
+    let bed = Testbed::start("policy-undelete-renamed");
+    let site = Site::start(&bed, "");
+    site.write(&[
+        ("draft/one", "1"),
+        ("draft/stays/two", "2"),
+        ("draft/goes/three", "3"),
+        ("other/four", "4"),
+    ]);
+    site.archive();
+    for name in ["draft/one", "draft/stays/two", "draft/goes/three", "other/four"] {
+        fs::remove_file(site.path(name)).unwrap();
+        site.wait_until_deleted(name);
+    }
+    fs::remove_dir(site.path("draft/goes")).unwrap();
+    site.wait_until_deleted("draft/goes");
+    fs::rename(site.path("draft"), site.path("final")).unwrap();
+
+    site.run("undelete final/one", 0);
+    assert!(!site.path("final/stays/two").exists());
+    site.run("undelete final", 0);
+    assert_eq!(
+        ["final/one", "final/stays/two", "final/goes/three"].map(|name| site.read(name)),
+        ["1", "2", "3"]
+    );
+    assert!(!site.path("draft").exists() && !site.path("other/four").exists());
+}
+
+#[test]
 fn a_symbolic_link_that_a_killed_undelete_has_left_gets_its_owner() {
     if !rustix::process::geteuid().is_root() {
         return harness::skip("needs root, to give a link to another user");

@@ -39,6 +39,14 @@ fn a_file_stays_during_its_notice_and_a_changed_rule_withdraws_the_list() {
 }
 
 #[test]
+fn a_list_has_the_paths_of_the_login_nodes() {
+    let bed = Testbed::start("purge-login-mount");
+    create_old(&bed, &["a/old"]);
+    let _engine = start_and_publish(&bed, &format!("login_mount: /scratch\n{}", policy("notice: 7d")));
+    assert_eq!(listed(&bed), ["/scratch/a/old"]);
+}
+
+#[test]
 fn an_owner_gets_a_private_list_without_the_names_in_closed_directories() {
     if !rustix::process::geteuid().is_root() {
         return;

@@ -64,6 +64,54 @@ fn the_end_of_the_quarantine_deletes_only_the_files_that_are_still_there() {
 }
 
 #[test]
+fn undelete_can_select_only_the_purged_files_and_shows_when_they_go() {
+    let bed = Testbed::start("quarantine-purged-only");
+    create_old(&bed, &["a/purged"]);
+    let directory = bed.mount(0).join("a");
+    fs::write(directory.join("deleted"), "").unwrap();
+    let engine = start_and_publish(&bed, &policy("quarantine: 7d"));
+    fs::remove_file(directory.join("deleted")).unwrap();
+    run_until_gone(&bed, &engine, "a/purged");
+
+    let directory = directory.to_str().unwrap();
+    bed.wait("both are recorded", || json_lines(&engine, &["undelete", "--list", directory]).len() == 2);
+    let purged = json_lines(&engine, &["undelete", "--list", "--purged", directory]);
+    assert_eq!(purged.len(), 1);
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let remaining = purged[0]["quarantined_until"].as_u64().unwrap() - now;
+    assert!((7 * 86_400 - 600..=7 * 86_400).contains(&remaining), "{purged:?}");
+
+    json_lines(&engine, &["undelete", "--purged", directory]);
+    assert_eq!(existing(&bed, &["a/purged", "a/deleted"]), ["a/purged"]);
+}
+
+#[test]
+fn an_emptied_quarantine_returns_its_protected_files() {
+    let bed = Testbed::start("quarantine-emptied");
+    create_old(&bed, &["lost", "protected"]);
+    let rule = policy("quarantine: 7d");
+    let mut engine = start_and_publish(&bed, &rule);
+    run_until_gone(&bed, &engine, "lost");
+    let exit_code = |engine: &Engine<'_>, arguments: &[&str]| {
+        engine.ctool(&[&["policy", "empty-quarantine", RULE], arguments].concat()).status.code()
+    };
+    assert_eq!(exit_code(&engine, &[]), Some(2));
+
+    engine.act("pause");
+    assert_eq!(exit_code(&engine, &["--yes"]), Some(1));
+    engine.act("resume");
+    engine.run(RULE);
+    assert_eq!(engine.rule(RULE)["purge"]["quarantined"]["files"], 2);
+
+    engine.reload(&format!("exclude: name == \"protected\"\n{rule}"));
+    engine.enable(RULE);
+    assert_eq!(exit_code(&engine, &["--yes"]), Some(0));
+    bed.wait("the quarantine is empty", || batches(&bed) == 0);
+    assert_eq!(existing(&bed, &["lost", "protected"]), ["protected"]);
+    assert!(logged(&bed, &engine).contains(&"deleted lost".to_owned()));
+}
+
+#[test]
 fn the_quarantine_outlives_the_index_and_its_rule() {
     let bed = Testbed::start("quarantine-lost-index");
     create_old(&bed, &["a/one", "a/two"]);

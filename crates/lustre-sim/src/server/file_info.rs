@@ -21,7 +21,7 @@ const OBD_MD_FLLAZYSIZE: u64 = 1 << 58;
 const OBD_MD_FLLAZYBLOCKS: u64 = 1 << 59;
 
 impl State {
-    /// Looks up a name in an ordinary directory or in `.lustre/fid`.
+    /// Looks up a name in an ordinary directory or in `.lustre/fid`. The empty name is the descriptor itself.
     pub fn resolve(&mut self, directory: BorrowedFd<'_>, name: &[u8]) -> Result<Fid, Errno> {
         if self.tree.relative_path(directory).as_deref() == Some(Path::new(".lustre/fid")) {
             let fid = String::from_utf8_lossy(name).parse().map_err(|_| Errno::INVAL)?;
@@ -31,9 +31,12 @@ impl State {
         if name.contains(&b'/') || name == b".." {
             return Err(Errno::INVAL);
         }
+        if name.is_empty() {
+            return self.fid_of_any_type(directory, None);
+        }
         let parent = self.fid_of(directory, None)?;
         match name {
-            b"" | b"." => Ok(parent),
+            b"." => Ok(parent),
             _ => self.look_up(&Link { parent, name: OsStr::from_bytes(name).to_owned() }).ok_or(Errno::NOENT),
         }
     }

@@ -20,7 +20,7 @@ use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_yaml::{Dialect, ErrorLocation, Node, NullValue, Reader};
 
 pub use crate::condition::{Accounts, NoAccounts};
-use crate::policy::Policy;
+use crate::policy::{Policy, Scope};
 
 pub const DEFAULT_PATH: &str = "/etc/coordinatool/policy.yaml";
 /// The environment variable that overrides [`DEFAULT_PATH`].
@@ -35,6 +35,9 @@ pub struct Config {
     /// `None` disables periodic scans.
     pub scan_interval: Option<Duration>,
     pub scan_threads: usize,
+    pub scan_threads_scope: Scope,
+    /// A scan reads the xattrs of each new or changed file, even if no rule needs them.
+    pub scan_xattrs: bool,
     /// Use [`Self::state_dir`], which applies the default.
     pub state_dir: Option<PathBuf>,
     /// Use [`Self::index`].
@@ -68,6 +71,10 @@ pub struct Config {
     pub catalog_interval: Option<Duration>,
     /// How far back catalogs are kept.
     pub keep_catalogs: Duration,
+    /// `None` keeps the logs of purged files forever.
+    pub keep_purge_logs: Option<Duration>,
+    /// Where users have the file system mounted. Lists and mails show their paths below it.
+    pub login_mount: PathBuf,
     pub policy: Policy,
 }
 

@@ -18,6 +18,7 @@ use crate::units::{DAY, parse_number, parse_percent};
 
 pub(super) const KEYS: &[&str] = &[
     "age",
+    "ignore_atime",
     "ignore_ctime",
     "notice",
     "quarantine",
@@ -50,6 +51,7 @@ pub(super) fn read(
         reader.required(rule, "age", "the time for which a file must have been unused, such as 60d");
     }
     for (key, needed) in [
+        ("ignore_atime", "age"),
         ("ignore_ctime", "age"),
         ("notice", "age"),
         ("quarantine", "age"),
@@ -67,6 +69,7 @@ pub(super) fn read(
     let keep_levels = reader.optional(rule, "keep_levels", |text| parse_number(text, 1..=MAX_KEEP_LEVELS));
     Purge {
         age: reader.optional(rule, "age", parse_period),
+        ignore_atime: reader.optional(rule, "ignore_atime", parse_switch).unwrap_or(false),
         ignore_ctime: reader.optional(rule, "ignore_ctime", parse_switch).unwrap_or(false),
         notice: reader.optional(rule, "notice", parse_period).unwrap_or(DEFAULT_NOTICE),
         quarantine: reader.optional(rule, "quarantine", parse_period).unwrap_or_default(),
@@ -80,7 +83,7 @@ pub(super) fn read(
 }
 
 /// Six minutes in place of six months would purge nearly every file, so `6m` is an error.
-fn parse_period(text: &str) -> Result<Duration, InvalidValue> {
+pub(super) fn parse_period(text: &str) -> Result<Duration, InvalidValue> {
     let period = parse_interval(text)?;
     if may_mean_months(text) {
         return Err(InvalidValue::AmbiguousPeriod(text.to_owned()));

@@ -14,7 +14,7 @@ use crate::file::ArchiveId;
 use crate::hints::Hints;
 use crate::keywords::Keywords;
 use crate::layout::parse_pool_name;
-use crate::policy::{Action, Limits, Policy, Rule, Watermark};
+use crate::policy::{Action, Limits, Policy, Rule, Scope, Watermark};
 use crate::units::{DAY, HOUR, MINUTE, parse_duration, parse_number, parse_percent, parse_size};
 
 /// The number of rules is limited, because each rule has a thread and reads the whole index in each run.
@@ -93,6 +93,11 @@ impl Kind {
                 Self::Archive | Self::Remove => 1000,
                 Self::Release | Self::Purge => 16,
                 Self::Mirror | Self::Resync | Self::Migrate => 4,
+            },
+            // The others wait for the OSTs or the archives.
+            parallel_scope: match self {
+                Self::Archive | Self::Remove | Self::Purge => Scope::PerMdt,
+                Self::Release | Self::Mirror | Self::Resync | Self::Migrate => Scope::Total,
             },
         }
     }
@@ -338,6 +343,7 @@ fn limits(reader: &mut Reader, rule: &Field<'_>, kind: Kind) -> Limits {
         min_errors: min_errors.unwrap_or(default.min_errors),
         max_error_percent: max_error_rate.unwrap_or(default.max_error_percent),
         parallel: parallel.unwrap_or(default.parallel),
+        parallel_scope: if parallel.is_some() { Scope::Total } else { default.parallel_scope },
     }
 }
 

@@ -14,7 +14,7 @@ use super::purge::longest_quarantine;
 use super::rules::{self, parse_interval};
 use super::{Accounts, ChangelogUser, Config, HsmDaemon, TlsFiles};
 use crate::condition::{Condition, Context};
-use crate::policy::{Action, MdtSetting, Policy};
+use crate::policy::{Action, MdtSetting, Policy, Scope};
 use crate::units::{DAY, parse_number};
 
 pub(super) const KEYS: &[&str] = &[
@@ -24,6 +24,7 @@ pub(super) const KEYS: &[&str] = &[
     "rules",
     "scan_interval",
     "scan_threads",
+    "scan_xattrs",
     "state_dir",
     "postgres_url_file",
     "journal_dir",
@@ -45,6 +46,8 @@ pub(super) const KEYS: &[&str] = &[
     "unarchived_alert",
     "catalog_interval",
     "keep_catalogs",
+    "keep_purge_logs",
+    "login_mount",
 ];
 
 /// A Lustre client has 8 requests in flight per MDT by default (`mdc.*.max_rpcs_in_flight`).
@@ -106,6 +109,10 @@ pub(super) fn read(reader: &mut Reader, root: &Node, rule_reading: Rules<'_>) ->
     Some(Config {
         scan_interval: scan_interval.unwrap_or(Some(default_scan_interval)),
         scan_threads: scan_threads.unwrap_or(DEFAULT_SCAN_THREADS),
+        scan_threads_scope: if scan_threads.is_some() { Scope::Total } else { Scope::PerMdt },
+        keep_purge_logs: reader.optional(&file, "keep_purge_logs", super::purge::parse_period),
+        login_mount: reader.optional(&file, "login_mount", parse_path).unwrap_or_else(|| mount.clone()),
+        scan_xattrs: reader.optional(&file, "scan_xattrs", parse_switch).unwrap_or(true),
         state_dir: reader.optional(&file, "state_dir", parse_path),
         postgres_url_file: reader.optional(&file, "postgres_url_file", parse_path),
         journal_dir: journal_dir.unwrap_or_else(|| mount.join(DEFAULT_JOURNAL_DIR)),

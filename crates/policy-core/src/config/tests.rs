@@ -1,5 +1,5 @@
 use super::*;
-use crate::policy::{Action, Limits};
+use crate::policy::{Action, Limits, Scope};
 use crate::units::{DAY, HOUR};
 
 const SAMPLE: &str = include_str!("../../../../conf/policy.yaml");
@@ -85,6 +85,7 @@ fn explicit_values_replace_the_defaults() {
         min_errors: 4,
         max_error_percent: 5.0,
         parallel: 6,
+        parallel_scope: Scope::Total,
     };
     assert_eq!(rule.limits, limits);
 }

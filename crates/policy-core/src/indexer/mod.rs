@@ -3,6 +3,7 @@
 //! The indexer commits each reading of Lustre before it starts the next, so an old reading can never replace
 //! a newer one. The only other writer of rows is undelete, which also queues each of them to be read again.
 
+mod completion;
 mod deletions;
 mod former_names;
 mod last_path;
@@ -18,6 +19,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_api::time::Uptime;
 
+pub use self::completion::ScanXattrs;
 use self::path_search::PathSearch;
 use self::second_reading::SecondReadings;
 use crate::Step;
@@ -38,6 +40,7 @@ pub struct Settings {
     pub mdts: Vec<MdtIndex>,
     /// The time from the end of a scan to the start of the next.
     pub scan_interval: Option<Duration>,
+    pub scan_xattrs: ScanXattrs,
 }
 
 #[derive(Clone, Copy)]

@@ -1,9 +1,13 @@
 //! Reads changed files again.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::deletions::{Recorder, Vanished, copy_state_from_changelog};
 use super::rows::NewRows;
 use super::{Indexer, Ports};
+use crate::Fid;
 use crate::deleted::CopyState;
+use crate::file::{Entry, Row};
 use crate::ports::{Change, Lookup, Queue, Result, Transaction};
 
 impl Indexer {
@@ -16,7 +20,7 @@ impl Indexer {
         let changes_by_file: Vec<_> = changes.chunk_by(|one, other| one.fid() == other.fid()).collect();
         let fids: Vec<_> = changes_by_file.iter().map(|changes| changes[0].fid()).collect();
         let previous_rows = ports.index.rows(&fids)?;
-        let lookups = ports.file_system.look_up(&fids);
+        let lookups = look_up(&changes_by_file, &previous_rows, ports)?;
         let now = ports.clock.now().into();
         self.state.refreshed += fids.len() as u64;
 
@@ -76,6 +80,34 @@ impl Indexer {
         transaction.enqueue(Queue::FailedChanges, &failed);
         Ok(transaction)
     }
+}
+
+/// Returns one lookup for each file. Most files that users or a purge delete need one request, or none.
+fn look_up(
+    files: &[&[Change]],
+    rows: &[Option<Row>],
+    ports: Ports<'_>,
+) -> Result<Vec<Result<Lookup<Entry>>>> {
+    let fids_where = |is_wanted: &dyn Fn(&[Change], &Option<Row>) -> bool| -> Vec<Fid> {
+        let wanted = files.iter().zip(rows).filter(|(changes, row)| is_wanted(changes, row));
+        wanted.map(|(changes, _)| changes[0].fid()).collect()
+    };
+    let is_deletion = |change: &Change| matches!(change, Change::LastLinkRemoved { .. });
+
+    // A further unlink cannot bring back a file that is recorded as deleted. A new name has a change of its own.
+    let unindexed = fids_where(&|changes, row| row.is_none() && changes.iter().all(is_deletion));
+    let mut gone: BTreeSet<Fid> =
+        ports.index.deleted(&unindexed)?.iter().flatten().map(|record| record.fid).collect();
+
+    // The changelog alone is no proof, because an MDT can lose a deletion in a crash.
+    let reported =
+        fids_where(&|changes, _| changes.iter().any(is_deletion) && !gone.contains(&changes[0].fid()));
+    let confirmed = reported.iter().zip(ports.file_system.lack_paths(&reported));
+    gone.extend(confirmed.filter(|(_, lacks_path)| *lacks_path).map(|(fid, _)| *fid));
+
+    let others = fids_where(&|changes, _| !gone.contains(&changes[0].fid()));
+    let mut lookups: BTreeMap<_, _> = others.iter().zip(ports.file_system.look_up(&others)).collect();
+    Ok(files.iter().map(|changes| lookups.remove(&changes[0].fid()).unwrap_or(Ok(Lookup::Gone))).collect())
 }
 
 /// Sorts the changes by FID, and adds one for the new FID of each migrated file.

@@ -8,7 +8,7 @@ use super::{Indexer, Ports};
 use crate::documents;
 use crate::documents::{Controls, Cursors};
 use crate::file::{Entry, FileType};
-use crate::ports::{Change, Queue, Result, Transaction};
+use crate::ports::{Change, Listed, Queue, Result, Transaction};
 
 /// The number of index pages that one step searches for rows that the scan has not seen.
 const PAGES_PER_STEP: usize = 64;
@@ -70,7 +70,7 @@ impl Indexer {
         Ok(transaction)
     }
 
-    fn store_listed(&mut self, entries: Vec<Entry>, ports: Ports<'_>) -> Result<()> {
+    fn store_listed(&mut self, entries: Vec<Listed>, ports: Ports<'_>) -> Result<()> {
         if let Some(scan) = &mut self.state.running_scan {
             scan.entries += entries.len() as u64;
         }
@@ -80,16 +80,23 @@ impl Indexer {
         let is_first_scan = self.state.completed_scan.is_none();
         let needs_previous =
             |entry: &Entry| !is_first_scan || entry.attributes.file_type == FileType::Directory;
-        let fids: Vec<_> =
-            entries.iter().filter(|entry| needs_previous(entry)).map(|entry| entry.fid).collect();
+        let fids: Vec<_> = entries
+            .iter()
+            .map(Listed::entry)
+            .filter(|entry| needs_previous(entry))
+            .map(|entry| entry.fid)
+            .collect();
         let mut previous_rows = ports.index.rows(&fids)?.into_iter();
+        let with_rows = entries.into_iter().map(|listed| {
+            let previous = if needs_previous(listed.entry()) { previous_rows.next().flatten() } else { None };
+            (listed, previous)
+        });
 
+        let mut transaction = Transaction::default();
         let mut rows = NewRows::new(self.state.scan_number(), ports.clock.now().into());
-        for entry in entries {
-            let previous = if needs_previous(&entry) { previous_rows.next().flatten() } else { None };
+        for (entry, previous) in self.complete(with_rows.collect(), ports, &mut transaction)? {
             rows.add(entry, previous.as_ref());
         }
-        let mut transaction = Transaction::default();
         if !is_first_scan {
             rows.queue_for_catalogs(&[], &mut transaction);
         }

@@ -18,8 +18,18 @@ pub trait FileSystem {
     fn list(
         &self,
         directories: &[Fid],
-        sink: &mut dyn FnMut(Vec<Entry>) -> Result<()>,
+        sink: &mut dyn FnMut(Vec<Listed>) -> Result<()>,
     ) -> Result<Vec<Result<()>>>;
+
+    /// Returns the attributes of each [`Listed::Basic`], with the fields that it lacks.
+    fn complete(&self, files: &[&Entry]) -> Vec<Result<Attributes>>;
+
+    /// Returns whether the MDT has no path for each file. Unlike [`Lookup::Gone`], this is no proof of a deletion,
+    /// because a directory on the path can be missing. But it needs no request to MDT0000.
+    fn lack_paths(&self, fids: &[Fid]) -> Vec<bool>;
+
+    /// Returns the MDT of a FID. All FIDs of one sequence have the same.
+    fn mdt_of(&self, fid: Fid) -> Result<MdtIndex>;
 
     /// Reads entries from the MDTs. The size of a file can be the MDT's estimate, as it can in
     /// [`Self::list`]. An estimate of zero is not used.
@@ -35,6 +45,21 @@ pub trait FileSystem {
 
     /// Does not wait for an OST that is down.
     fn osts(&self) -> Result<Vec<Ost>>;
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Listed {
+    Complete(Entry),
+    /// A regular file with data and without an HSM state, as one request returns it. It lacks the project, the
+    /// xattrs and the effect of an ACL on the mode. Its allocation can be unknown.
+    Basic(Entry),
+}
+
+impl Listed {
+    pub fn entry(&self) -> &Entry {
+        let (Self::Complete(entry) | Self::Basic(entry)) = self;
+        entry
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -16,13 +16,13 @@ pub use self::catalog_store::{CatalogDestination, CatalogFile, CatalogStore};
 pub use self::changelog::{Change, Changelog, Clearing, FormerName, LostName, NameLoss, Position, Record};
 pub use self::coordinator::{Completion, Coordinator, FileRequests, HistoryId, Load, RequestResult};
 pub use self::file_system::{
-    Actions, CatalogDetails, Creation, Directory, FileSystem, Location, Lookup, Operation, Outcome,
+    Actions, CatalogDetails, Creation, Directory, FileSystem, Listed, Location, Lookup, Operation, Outcome,
     Rebuilder, Request, RequestKind,
 };
 pub use self::index::{Batch, BatchId, Deferral, Index, PAGE_ROWS, Queue, QueueSize, Transaction};
 pub use self::purge::{
     Credentials, DirectoryPath, Draft, Examined, InodeUsage, Linking, Needs, Parent, Place, PublishedLists,
-    PurgeEvent, PurgeFiles, PurgeLists, PurgeLog, PurgePorts, Quarantine, Removal,
+    PurgeEvent, PurgeFiles, PurgeLists, PurgeLog, PurgePorts, Quarantine, Removal, Sought, TimeSource,
 };
 pub use self::recovery::{
     DamagedFiles, DefaultLayouts, DirectoryInfo, OldCopies, OldCopy, Target, TargetDirectory,
@@ -39,6 +39,9 @@ pub enum Error {
     Index(String),
     #[error("{0}")]
     Lustre(String),
+    /// A read was given up, so that it does not delay the files of other MDTs.
+    #[error("{0}")]
+    Unresponsive(String),
     #[error("{0}")]
     Coordinator(String),
     #[error("{0}")]

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{Creation, Lookup, Result};
 use crate::Fid;
-use crate::file::{Attributes, Details};
+use crate::file::{Attributes, Details, Link};
 use crate::policy::Rule;
 use crate::purge::ListedFile;
 use crate::purge::batch::{DataOnMdt, Name, PurgedFile, QuarantineBatch};
@@ -24,12 +24,12 @@ pub struct PurgePorts<'a> {
 }
 
 pub trait PurgeFiles {
-    /// Reads files and directories, with the times that the MDT and the OSTs have. Changes no time.
-    fn examine(&self, fids: &[Fid], needs: &Needs) -> Vec<Result<Lookup<Examined>>>;
+    /// Reads files and directories. Changes no time.
+    fn examine(&self, files: &[Sought], needs: &Needs) -> Vec<Result<Lookup<Examined>>>;
 
-    /// Returns the first `count` places of each file, in the order in which [`Self::remove`] takes them.
-    /// `None` if the file has fewer, or if one is unknown.
-    fn first_places(&self, files: &[(Fid, usize)]) -> Vec<Result<Option<Vec<Place>>>>;
+    /// Call this after the files have got their names in `batch`. Returns whether each file still has its recorded
+    /// paths, and whether [`Self::remove`] would meet no other name before the one in the batch.
+    fn have_same_names(&self, batch: &QuarantineBatch, files: &[&PurgedFile]) -> Vec<Result<bool>>;
 
     /// Returns the present paths of directories.
     fn directory_paths(&self, directories: &[Fid]) -> Vec<Result<DirectoryPath>>;
@@ -76,6 +76,29 @@ pub enum DirectoryPath {
 pub struct Needs {
     pub xattrs: Vec<String>,
     pub project: bool,
+    pub times: TimeSource,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TimeSource {
+    #[default]
+    MdtAndOsts,
+    /// The MDT learns of a write only when the file is closed. The size is its estimate.
+    Mdt,
+}
+
+/// A file to read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sought {
+    pub fid: Fid,
+    /// The name that the file probably has. If it is right, it saves requests.
+    pub link: Option<Link>,
+}
+
+impl From<Fid> for Sought {
+    fn from(fid: Fid) -> Self {
+        Self { fid, link: None }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -118,6 +118,12 @@ mod tests {
         assert_eq!(decide("", "a", &Attributes { mtime: recent, ..old() }), waits);
         assert_eq!(decide("", "a", &Attributes { restored: Some(recent), ..old() }), waits);
 
+        assert_eq!(
+            decide("ignore_atime: true", "a", &Attributes { atime: recent, ..old() }),
+            Verdict::Eligible
+        );
+        assert_eq!(decide("ignore_atime: true", "a", &Attributes { mtime: recent, ..old() }), waits);
+
         let renamed = Attributes { ctime: recent, ..old() };
         assert_eq!(decide("", "a", &renamed), waits);
         assert_eq!(decide("ignore_ctime: true", "a", &renamed), Verdict::Eligible);

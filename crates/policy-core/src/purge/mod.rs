@@ -42,6 +42,8 @@ use crate::policy::{Action, Policy, Rule, Watermark};
 pub struct Purge {
     /// A file is listed when it has been unused for this long. `None` if the rule takes only directories.
     pub age: Option<Duration>,
+    /// A read or a restore does not count as a use.
+    pub ignore_atime: bool,
     /// A rename or a change of the mode does not count as a use.
     pub ignore_ctime: bool,
     pub notice: Duration,
@@ -94,7 +96,8 @@ impl Notify {
 impl Purge {
     /// Returns the time from which the age of a file counts.
     pub fn last_use(&self, file: &Attributes) -> Timestamp {
-        if self.ignore_ctime { file.last_access() } else { file.last_access().max(file.ctime) }
+        let of_data = if self.ignore_atime { file.mtime } else { file.last_access() };
+        if self.ignore_ctime { of_data } else { of_data.max(file.ctime) }
     }
 
     /// Returns whether both rules take files, or both take directories.
@@ -110,6 +113,9 @@ impl Purge {
         if let Some(age) = self.age {
             lines.push(format!("age {} ignore_ctime {}", age.as_secs(), self.ignore_ctime));
             lines.push(format!("notice {} quarantine {}", self.notice.as_secs(), self.quarantine.as_secs()));
+        }
+        if self.ignore_atime {
+            lines.push("ignore_atime true".to_owned());
         }
         if let Some(age) = self.empty_directories {
             lines.push(format!("empty_directories {} keep_levels {}", age.as_secs(), self.keep_levels));

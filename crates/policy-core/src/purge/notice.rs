@@ -44,7 +44,19 @@ pub struct ListedFile {
 impl Notice {
     /// Returns whether the file has the same owner as when it was found, and has not been used since.
     pub fn still_applies_to(&self, file: &Attributes, purge: &Purge) -> bool {
-        file.uid == self.owner && purge.last_use(file) <= self.last_use
+        self.is_for_owner_of(file) && purge.last_use(file) <= self.last_use
+    }
+
+    fn is_for_owner_of(&self, file: &Attributes) -> bool {
+        file.uid == self.owner
+    }
+
+    /// Like [`Self::still_applies_to`], for times that include those of the OSTs. These were not read for the
+    /// notice, and can be later than the MDT's. So it suffices that the file was old enough at its publication.
+    pub(crate) fn covers_times_of_osts(&self, file: &Attributes, purge: &Purge) -> bool {
+        let earliest_due = purge.last_use(file).plus(purge.age.unwrap_or_default()).plus(purge.notice);
+        let was_old_enough = self.publication.is_some_and(|publication| earliest_due <= publication.due);
+        self.still_applies_to(file, purge) || (self.is_for_owner_of(file) && was_old_enough)
     }
 
     pub(crate) fn has_ended(&self, now: Timestamp, uptime: Uptime) -> bool {

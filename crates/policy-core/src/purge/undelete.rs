@@ -1,11 +1,16 @@
 //! Brings a file back from the quarantine. The file itself returns, with its FID, its data and all its
 //! attributes.
 
+use coordinatool_policy_api::rule::RuleState;
+use coordinatool_policy_api::time::Timestamp;
+
 use super::batch::{BatchState, QuarantineBatch};
 use crate::Fid;
 use crate::deleted::{CopyState, Deleted};
+use crate::documents;
 use crate::file::{Attributes, FileType};
 use crate::ports::{Creation, FileSystem, Index, Lookup, Quarantine, Rebuilder, Result};
+use crate::runner::UPTIME_INTERVAL;
 use crate::undelete::{Refusal, add_to_index};
 
 #[derive(Clone, Copy)]
@@ -106,6 +111,27 @@ pub fn is_in_quarantine(record: &Deleted, quarantine: &dyn Quarantine) -> Result
     let Some(fid) = quarantined_fid(record) else { return Ok(false) };
     let batches = quarantine.batches_of(fid)?;
     Ok(!batches.is_empty() && !is_any_expired(&batches))
+}
+
+/// Returns the earliest time at which the file of `record` is deleted for good, or `None` if it is not in a quarantine
+/// that ends by itself.
+pub fn end_of_quarantine(
+    record: &Deleted,
+    quarantine: &dyn Quarantine,
+    index: &dyn Index,
+    now: Timestamp,
+) -> Result<Option<Timestamp>> {
+    let Some(fid) = quarantined_fid(record) else { return Ok(None) };
+    let batches = quarantine.batches_of(fid)?;
+    let Some(batch) = batches.iter().find(|batch| batch.state == BatchState::Quarantined) else {
+        return Ok(None);
+    };
+
+    // The quarantine starts again if its rule has lost the uptime by which it was measured.
+    let rule: RuleState = documents::load(index, &RuleState::key(&batch.rule))?;
+    let uptime =
+        rule.purge.filter(|state| state.epoch == batch.epoch).map_or(batch.start, |state| state.uptime);
+    Ok(Some(now.plus(batch.period.saturating_sub(uptime.since(batch.start) + UPTIME_INTERVAL))))
 }
 
 /// Returns the FID that the file of `record` has if it is in the quarantine, or `None` if it cannot be there.

@@ -4,6 +4,7 @@
 //! mirrors. A *deferral* is the delay before a rule tries a skipped or failed file again.
 
 pub mod candidate_queue;
+mod candidates_by_mdt;
 mod freed_space_wait;
 mod purge;
 mod recheck;
@@ -51,7 +52,7 @@ const CLOCK_JUMP_WAIT: Duration = Duration::from_secs(3600);
 /// The longest time between two sweeps of a purge rule's quarantine.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 /// The longest time between two commits of a purge rule's uptime. A restart loses at most this much of it.
-const UPTIME_INTERVAL: Duration = Duration::from_secs(60);
+pub(crate) const UPTIME_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy)]
 pub struct Ports<'a> {
@@ -136,8 +137,8 @@ pub struct Runner {
 
 impl Runner {
     /// Continues from the rule's stored state, and commits the updated state. A run that was in progress ends
-    /// as `Interrupted`, and another continues its work. If the rule's definition has changed, its next run is due at once, and the deferrals
-    /// of its files are cleared.
+    /// as `Interrupted`, and another continues its work. If the rule's definition has changed, its next run is due at
+    /// once, and the deferrals of its files are cleared.
     pub fn new(policy: &Policy, rule: &Rule, mdts: Vec<MdtIndex>, ports: Ports<'_>) -> Result<Self> {
         let key = RuleState::key(&rule.name);
         let state: RuleState = documents::load(ports.index, &key)?;
@@ -307,6 +308,11 @@ impl Runner {
         // served.
         let run_requests = controls.run_requests.get(&rule.name).copied().unwrap_or(0);
 
+        // A request that cannot be served at once is dropped. Later, the quarantine could have other files.
+        let emptying_requests = controls.emptying_requests.get(&rule.name).copied().unwrap_or(0);
+        let is_emptying_requested =
+            std::mem::replace(&mut self.state.emptying_requests, emptying_requests) < emptying_requests;
+
         // A wrong clock makes files look older than they are, so destructive rules wait after a jump.
         if self.has_clock_jumped(now) {
             self.clock_jump_wait_end = now.mono + CLOCK_JUMP_WAIT;
@@ -350,7 +356,11 @@ impl Runner {
         let context = &Context { decider, ports: context.ports };
 
         let kind = if mode == Mode::DryRun { RunKind::Dry } else { RunKind::Scheduled };
-        if !matches!(self.phase, Phase::Idle) {
+        if is_emptying_requested && mode == Mode::Active && self.state.purge.is_some() {
+            // The space is needed now. The run continues afterwards, as it does after a restart.
+            self.end_run(rule, RunEnd::Interrupted, now.into());
+            self.start_purge(context, self.purge_setup(RunKind::Emptying, now), None, now)
+        } else if !matches!(self.phase, Phase::Idle) {
             self.continue_run(context, mode, now, transaction)
         } else if is_requested {
             self.start_requested_run(context, mode, run_requests, now, transaction)
@@ -406,7 +416,7 @@ impl Runner {
                 let overdue = if selected.space_to_free.is_none() { selected.overdue } else { None };
                 StepResults::new(rule, now.into(), report, transaction)
                     .add_selected(selected.amount, overdue);
-                self.phase = Phase::Acting(Run::new(selected));
+                self.phase = Phase::Acting(Run::new(context, selected));
                 Ok(Progress::Busy)
             }
             Phase::Acting(run) => {

@@ -41,7 +41,7 @@ pub(super) fn eligible_living_files(
                 continue;
             }
             Err(error) => {
-                results.fail(candidate, error);
+                results.fail_to_read(candidate, error);
                 continue;
             }
         };
@@ -109,7 +109,7 @@ pub(super) fn mark_copies_for_removal(
 
         // The copy may be the file's only data, so the MDT itself must confirm that the FID no longer exists.
         match lookup {
-            Err(error) => results.fail(candidate, error),
+            Err(error) => results.fail_to_read(candidate, error),
             Ok(Lookup::Unlinked) => {
                 results.skip(candidate, "the deleted file is still open, or in the quarantine")
             }

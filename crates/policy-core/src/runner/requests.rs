@@ -6,8 +6,10 @@
 use std::collections::BTreeMap;
 
 use coordinatool_policy_api::file::HsmState;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_api::rule::Blocked;
 
+use super::candidates_by_mdt::CandidatesByMdt;
 use super::results::StepResults;
 use super::selection::{Candidate, fids_of};
 use super::submitted::{RequestOutcome, SubmittedRequest};
@@ -17,49 +19,63 @@ use crate::decision::Reason;
 use crate::deleted::CopyState;
 use crate::file::{ArchiveId, Attributes, Details};
 use crate::hints::Hints;
-use crate::policy::Action;
+use crate::policy::{Action, Scope};
 use crate::ports::{Load, Lookup, Request, RequestKind, Result};
 
-/// The number of requests that one step submits.
+/// The number of requests that one step submits to one MDT.
 pub(super) const BATCH_FILES: usize = 200;
 
 /// The unfinished requests of a run.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    /// In the order of their submission.
-    unfinished: Vec<SubmittedRequest>,
+    /// For each MDT, in the order of their submission.
+    unfinished: BTreeMap<MdtIndex, Vec<SubmittedRequest>>,
+    /// The requests that the daemon had at each of the last two polls. A [`Load`] from between them counts these.
+    in_daemon: BTreeMap<MdtIndex, u64>,
 }
 
 impl Requests {
     pub(super) fn is_empty(&self) -> bool {
-        self.unfinished.is_empty()
+        self.unfinished.values().all(Vec::is_empty)
     }
 
     /// Records the results of completed requests.
     pub(super) fn poll(&mut self, context: &Context<'_>, results: &mut StepResults<'_>) -> Result<()> {
+        self.in_daemon.clear();
         if self.is_empty() {
             return Ok(());
         }
 
         let now = context.ports.clock.now().mono;
-        let fids: Vec<_> = self.unfinished.iter().map(|request| request.file.fid).collect();
-        let daemon_states = context.ports.coordinator.requests(&fids)?;
+        let fids: Vec<_> = self.unfinished.values().flatten().map(|request| request.file.fid).collect();
+        let mut daemon_states = context.ports.coordinator.requests(&fids)?.into_iter();
 
-        for (mut request, daemon_state) in std::mem::take(&mut self.unfinished).into_iter().zip(daemon_states)
-        {
-            let file = request.file;
-            match request.update(daemon_state, now, || result_from_file(context, file.fid)) {
-                Some(outcome) => record_result(context, &file, outcome, results)?,
-                None => self.unfinished.push(request),
+        for (mdt, unfinished) in &mut self.unfinished {
+            for (mut request, daemon_state) in std::mem::take(unfinished).into_iter().zip(&mut daemon_states)
+            {
+                if request.is_delivered() && daemon_state.is_pending(request_kind(context)) {
+                    *self.in_daemon.entry(*mdt).or_default() += 1;
+                }
+
+                let file = request.file;
+                match request.update(daemon_state, now, || result_from_file(context, file.fid)) {
+                    Some(outcome) => record_result(context, &file, outcome, results)?,
+                    None => unfinished.push(request),
+                }
             }
         }
         Ok(())
     }
 
-    /// Returns how many requests may be submitted now, at most `BATCH_FILES`. Zero means that the rule must
-    /// wait for unfinished requests, which is normal. An error means that the rule is blocked, and the status
-    /// shows the reason.
-    pub(super) fn capacity(&self, context: &Context<'_>, load: &Load) -> std::result::Result<usize, Blocked> {
+    /// Returns how many requests may be submitted to each of `mdts` now, at most `BATCH_FILES`. Zero means that the
+    /// rule must wait for unfinished requests, which is normal. An error means that the rule is blocked on all of
+    /// them, and the status shows the reason. `load` must be from just before the last poll.
+    pub(super) fn capacities(
+        &self,
+        context: &Context<'_>,
+        load: &Load,
+        mdts: &[MdtIndex],
+    ) -> std::result::Result<Vec<usize>, Blocked> {
         let rule = context.decider.rule;
         if !load.dispatching {
             return Err(Blocked::NotDispatching);
@@ -68,19 +84,46 @@ impl Requests {
             return Err(Blocked::ArchivePaused);
         }
 
+        let capacities: Vec<_> = mdts.iter().map(|mdt| self.capacity(context, load, *mdt)).collect();
+        if let Some(Err(blocked)) = capacities.first()
+            && capacities.iter().all(std::result::Result::is_err)
+        {
+            return Err(blocked.clone());
+        }
+        let mut capacities: Vec<_> = capacities.into_iter().map(|capacity| capacity.unwrap_or(0)).collect();
+
+        if rule.limits.parallel_scope == Scope::Total {
+            let unfinished: Vec<_> = mdts.iter().map(|mdt| self.on(*mdt).len()).collect();
+            let free = rule.limits.parallel.saturating_sub(self.unfinished.values().map(Vec::len).sum());
+            capacities = share(free, &capacities, &unfinished);
+        }
+        Ok(capacities)
+    }
+
+    fn on(&self, mdt: MdtIndex) -> &[SubmittedRequest] {
+        self.unfinished.get(&mdt).map_or(&[], Vec::as_slice)
+    }
+
+    fn capacity(
+        &self,
+        context: &Context<'_>,
+        load: &Load,
+        mdt: MdtIndex,
+    ) -> std::result::Result<usize, Blocked> {
         // Requests go to the MDT, which delivers them to the HSM daemon. Check only the newest request to see
         // whether this delivery still works. An older request can be missing because the MDT has dropped it
         // as unnecessary.
         let now = context.ports.clock.now().mono;
-        if self.unfinished.last().is_some_and(|newest| newest.is_delivery_overdue(now)) {
+        if self.on(mdt).last().is_some_and(|newest| newest.is_delivery_overdue(now)) {
             return Err(Blocked::Undelivered);
         }
 
         // Queued restores need no lower limit, because the daemon dispatches them first.
-        let capacity = rule.limits.parallel.saturating_sub(self.unfinished.len()).min(BATCH_FILES);
+        let capacity =
+            context.decider.rule.limits.parallel.saturating_sub(self.on(mdt).len()).min(BATCH_FILES);
 
         match load.mdt_limit {
-            Some(mdt_limit) => Ok(capacity.min(self.free_mdt_slots(context, load, mdt_limit)?)),
+            Some(mdt_limit) => Ok(capacity.min(self.free_mdt_slots(context, load, mdt, mdt_limit)?)),
             None => Ok(capacity),
         }
     }
@@ -90,10 +133,16 @@ impl Requests {
         &self,
         context: &Context<'_>,
         load: &Load,
+        mdt: MdtIndex,
         mdt_limit: u64,
     ) -> std::result::Result<usize, Blocked> {
+        // The daemon counts all MDTs together. Any request may be on this one, unless the run knows better.
+        let elsewhere =
+            self.in_daemon.iter().filter(|(other, _)| **other != mdt).map(|(_, count)| count).sum();
+        let occupied = load.background_requests.saturating_sub(elsewhere);
+
         // Half of the MDT's slots stay free for restores.
-        let free_slots = (mdt_limit / 2).max(1).saturating_sub(load.background_requests) as usize;
+        let free_slots = (mdt_limit / 2).max(1).saturating_sub(occupied) as usize;
         if free_slots == 0 && self.is_empty() {
             return Err(Blocked::SlotsReserved);
         }
@@ -101,9 +150,9 @@ impl Requests {
         // The daemon's count lacks the requests that the MDT has not yet delivered to it, so a rule cannot
         // see those of other rules. Each rule therefore takes only its share of the free slots.
         let rule_count = context.decider.policy.rules.iter().filter(|rule| rule.action.needs_mover()).count();
-        let undelivered = self.unfinished.iter().filter(|request| !request.is_delivered()).count();
+        let counted = self.in_daemon.get(&mdt).copied().unwrap_or(0) as usize;
         let own_slots = free_slots.div_ceil(rule_count.max(1));
-        Ok(own_slots.saturating_sub(undelivered))
+        Ok(own_slots.saturating_sub(self.on(mdt).len().saturating_sub(counted)))
     }
 
     /// Checks the candidates in Lustre, and submits a request for each one that is still eligible and has
@@ -115,6 +164,7 @@ impl Requests {
         &mut self,
         context: &Context<'_>,
         batch: &[Candidate],
+        mdts: &CandidatesByMdt,
         load: &Load,
         results: &mut StepResults<'_>,
     ) -> Result<()> {
@@ -143,12 +193,8 @@ impl Requests {
         for (file, request) in requests {
             let daemon_state = daemon_states.remove(&file.fid).unwrap_or_default();
             if daemon_state.is_pending(request.kind) {
-                self.unfinished.push(SubmittedRequest::new(
-                    file,
-                    request.kind,
-                    daemon_state,
-                    ports.clock.now().mono,
-                ));
+                let request = SubmittedRequest::new(file, request.kind, daemon_state, ports.clock.now().mono);
+                self.unfinished.entry(mdts.of(file.fid)).or_default().push(request);
             } else {
                 new_files.push((file, daemon_state));
                 new_requests.push(request);
@@ -161,17 +207,27 @@ impl Requests {
         let now = ports.clock.now().mono;
         for ((file, daemon_state), submission) in new_files.into_iter().zip(submissions) {
             match submission {
-                Ok(()) => self.unfinished.push(SubmittedRequest::new(
-                    file,
-                    request_kind(context),
-                    daemon_state,
-                    now,
-                )),
+                Ok(()) => {
+                    let request = SubmittedRequest::new(file, request_kind(context), daemon_state, now);
+                    self.unfinished.entry(mdts.of(file.fid)).or_default().push(request);
+                }
                 Err(error) => results.fail(&file, error),
             }
         }
         Ok(())
     }
+}
+
+/// Divides `free` requests among the MDTs. The one with the fewest unfinished requests gets the next, so that a slow MDT
+/// cannot collect them all.
+fn share(free: usize, capacities: &[usize], unfinished: &[usize]) -> Vec<usize> {
+    let mut shares = vec![0; capacities.len()];
+    for _ in 0..free {
+        let with_room = (0..shares.len()).filter(|mdt| shares[*mdt] < capacities[*mdt]);
+        let Some(next) = with_room.min_by_key(|mdt| unfinished[*mdt] + shares[*mdt]) else { break };
+        shares[next] += 1;
+    }
+    shares
 }
 
 /// Checks the candidates of an archive rule, and builds a request for each one that passes.
@@ -300,5 +356,17 @@ fn result_from_file(context: &Context<'_>, fid: Fid) -> Option<RequestOutcome> {
         }
         Ok(Lookup::Gone) => Some(RequestOutcome::FileDeleted),
         Ok(Lookup::Unlinked | Lookup::Internal) | Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_total_limit_goes_to_the_mdts_with_the_fewest_requests() {
+        assert_eq!(share(6, &[9, 9, 9], &[4, 0, 0]), [0, 3, 3]);
+        assert_eq!(share(6, &[9, 1, 0], &[4, 0, 0]), [5, 1, 0]);
+        assert_eq!(share(6, &[1, 1], &[0, 0]), [1, 1]);
     }
 }

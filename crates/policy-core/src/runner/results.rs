@@ -10,7 +10,7 @@ use coordinatool_policy_api::time::Timestamp;
 use super::selection::Candidate;
 use crate::Fid;
 use crate::policy::{Action, Rule};
-use crate::ports::{Change, Deferral, Queue, Transaction};
+use crate::ports::{Change, Deferral, Error, Queue, Transaction};
 
 /// The delay before a file's next attempt starts at the rule's interval, and doubles up to this limit.
 pub(crate) const MAX_DEFERRAL: Duration = Duration::from_secs(86_400);
@@ -67,6 +67,14 @@ impl<'a> StepResults<'a> {
         self.report.failed += 1;
         self.report.last_error = Some(format!("{}: {error}", file.fid));
         self.defer(file, error.to_string());
+    }
+
+    /// Like [`Self::fail`], but the files of an MDT that is down must not end the run for those of the others.
+    pub(super) fn fail_to_read(&mut self, file: &Candidate, error: Error) {
+        match error {
+            Error::Unresponsive(_) => self.postpone(file, error),
+            _ => self.fail(file, error),
+        }
     }
 
     /// Counts a file as skipped, and defers its next attempt.

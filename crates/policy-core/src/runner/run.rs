@@ -6,7 +6,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_policy_api::file::Amount;
 use coordinatool_policy_api::rule::RunEnd;
 
-use super::candidate_queue::CandidateQueue;
+use super::candidates_by_mdt::CandidatesByMdt;
 use super::freed_space_wait::FreedSpaceWait;
 use super::requests::{BATCH_FILES, Requests};
 use super::results::StepResults;
@@ -14,14 +14,14 @@ use super::selection::{Candidate, Selected, Selection, fids_of};
 use super::space_to_free::SpaceToFree;
 use super::{Context, Progress, recheck, release, relocate};
 use crate::policy::{Action, Rule};
-use crate::ports::Result;
+use crate::ports::{Load, Result};
 
 /// The time between two queries of the OSTs during a watermark run.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Run {
-    candidates: CandidateQueue,
+    candidates: CandidatesByMdt,
     /// How the run ends if it processes all candidates.
     end_if_exhausted: RunEnd,
     allows_further_round: bool,
@@ -42,9 +42,14 @@ struct Batch {
 }
 
 impl Run {
-    pub(super) fn new(selected: Selected) -> Self {
+    pub(super) fn new(context: &Context<'_>, selected: Selected) -> Self {
+        let candidates = if context.decider.rule.action.needs_mover() {
+            CandidatesByMdt::new(selected.candidates, context.ports.file_system)
+        } else {
+            CandidatesByMdt::together(&selected.candidates)
+        };
         Self {
-            candidates: CandidateQueue::new(&selected.candidates),
+            candidates,
             end_if_exhausted: selected.end_if_exhausted,
             allows_further_round: selected.allows_further_round,
             used_by_earlier_rounds: selected.used_limits,
@@ -72,6 +77,8 @@ impl Run {
         results: &mut StepResults<'_>,
         next_run: Mono,
     ) -> Result<Progress> {
+        let may_submit = context.decider.rule.action.needs_mover() && !self.candidates.is_empty();
+        let load = if may_submit { Some(context.ports.coordinator.query_load()?) } else { None };
         self.requests.poll(context, results)?;
         self.measure(context)?;
 
@@ -85,8 +92,8 @@ impl Run {
             Ok(Progress::LastFileTaken(wait))
         } else if self.candidates.is_empty() {
             Ok(self.wait_for_requests(context))
-        } else if context.decider.rule.action.needs_mover() {
-            self.submit(context, results)
+        } else if let Some(load) = load {
+            self.submit(context, &load, results)
         } else {
             self.release_or_relocate(context, results)
         }
@@ -136,15 +143,23 @@ impl Run {
         Ok(())
     }
 
-    fn submit(&mut self, context: &Context<'_>, results: &mut StepResults<'_>) -> Result<Progress> {
-        let load = context.ports.coordinator.query_load()?;
-        let batch = match self.requests.capacity(context, &load) {
+    fn submit(
+        &mut self,
+        context: &Context<'_>,
+        load: &Load,
+        results: &mut StepResults<'_>,
+    ) -> Result<Progress> {
+        let counts = match self.requests.capacities(context, load, &self.candidates.mdts()) {
+            Ok(counts) => counts,
             Err(blocked) => return Ok(Progress::Blocked(blocked)),
-            Ok(0) => return Ok(Progress::Waiting),
-            Ok(capacity) => self.next_candidates(capacity),
         };
-        self.requests.submit(context, &batch, &load, results)?;
-        self.candidates.remove_first(batch.len());
+        let batch = self.candidates.first(&counts);
+        if batch.is_empty() {
+            return Ok(Progress::Waiting);
+        }
+
+        self.requests.submit(context, &batch, &self.candidates, load, results)?;
+        self.candidates.remove_first(&counts);
         Ok(Progress::Busy)
     }
 
@@ -189,19 +204,15 @@ impl Run {
         }
 
         // The candidates are removed last, so that the next step repeats the batch after an error above.
-        self.candidates.remove_first(batch.examined_candidates);
+        self.candidates.remove_first(&[batch.examined_candidates]);
         Ok(Progress::Busy)
-    }
-
-    fn next_candidates(&self, count: usize) -> Vec<Candidate> {
-        self.candidates.first(count)
     }
 
     /// Returns the next files to act on, and the number of candidates that the caller can then remove from
     /// the queue. A watermark run passes over files whose OSTs have enough space by now, and takes no more
     /// files than it needs.
     fn next_batch(&self, context: &Context<'_>) -> Result<Batch> {
-        let next = self.next_candidates(context.decider.rule.limits.parallel);
+        let next = self.candidates.first(&[context.decider.rule.limits.parallel]);
         let count = next.len();
         let Some(space_to_free) = &self.space_to_free else {
             return Ok(Batch { files: next, examined_candidates: count });

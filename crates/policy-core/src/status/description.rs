@@ -58,7 +58,8 @@ fn purge(purge: &Purge) -> String {
     let mut parts = Vec::new();
     if let Some(age) = purge.age {
         parts.push(format!(
-            "purge files that are unused for {}, after a notice of {}",
+            "purge files that are {} for {}, after a notice of {}",
+            if purge.ignore_atime { "unchanged" } else { "unused" },
             span(age),
             span(purge.notice)
         ));

@@ -27,6 +27,7 @@ pub const CASES: &[fn(&Site<'_>)] = &[
     rows_are_listed_in_fid_order,
     rows_are_replaced_moved_and_dropped,
     deleted_files_are_listed_by_path,
+    deleted_files_are_listed_by_directory,
     copy_states_change_only_from_the_expected_state,
     an_update_keeps_the_state_of_the_copy,
     former_names_are_kept_until_their_cutoff,
@@ -105,6 +106,25 @@ fn deleted_files_are_listed_by_path(site: &Site<'_>) {
             "{}",
             top.escape_ascii()
         );
+    }
+}
+
+fn deleted_files_are_listed_by_directory(site: &Site<'_>) {
+    let index = activate(&site.location);
+    // The encoded FIDs have different lengths, and one directory needs several pages.
+    let parents = [fid(1), fid(2), fid(300), Fid::new(u64::MAX, u32::MAX, 0)];
+    let parent_of = |number: u32| parents[if number < 30 { number as usize % 4 } else { 1 }];
+    let files: Vec<_> =
+        (1..1200).map(|number| Deleted { parent: parent_of(number), ..deleted(number, "a/b") }).collect();
+    commit(&index, |change| change.add_deleted = files.clone());
+
+    for parent in parents.into_iter().chain([fid(3)]) {
+        let mut found = Vec::new();
+        index.for_each_deleted_in(parent, |file| found.push(file.fid)).unwrap();
+        found.sort();
+        let expected: Vec<_> =
+            files.iter().filter(|file| file.parent == parent).map(|file| file.fid).collect();
+        assert_eq!(found, expected, "{parent}");
     }
 }
 

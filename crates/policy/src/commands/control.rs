@@ -1,10 +1,13 @@
-//! `ctool policy run`, `scan`, `pause`, `resume`, `enable` and `disable`.
+//! `ctool policy run`, `scan`, `pause`, `resume`, `enable`, `disable` and `empty-quarantine`.
 
 use std::time::{Duration, Instant};
 
 use coordinatool_cli_common::console::{print_error, say};
-use coordinatool_cli_common::policy::{EngineOptions, RuleOptions, RunOptions, ScanOptions, WaitOptions};
+use coordinatool_cli_common::policy::{
+    EmptyQuarantineOptions, EngineOptions, RuleOptions, RunOptions, ScanOptions, WaitOptions,
+};
 use coordinatool_cli_common::progress::Bar;
+use coordinatool_cli_common::prompt::{confirm, is_interactive};
 use coordinatool_cli_common::text::{one_line, span};
 use coordinatool_policy_api::rule::{Blocked, Mode, RunEnd, RunReport};
 use coordinatool_policy_api::status::Status;
@@ -13,7 +16,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::engine::{Engine, find_rule};
-use super::output::{print_json, warn};
+use super::output::{amount, print_json, warn};
 use super::site::load_policy;
 use super::status::{describe_index, describe_run};
 use super::{Exit, Result};
@@ -52,6 +55,25 @@ pub(super) fn enable(RuleOptions { rule: name, engine: options }: &RuleOptions) 
     let reply = engine.send("enable", Some(running), &json!({ "definition": definition }))?;
     print_json_or_text(options, &reply, &format!("{} Its action: {}.", reply.message, running.description));
     Ok(Exit::Success)
+}
+
+pub(super) fn empty_quarantine(
+    EmptyQuarantineOptions { rule, yes }: &EmptyQuarantineOptions,
+) -> Result<Exit> {
+    if !yes {
+        let status = Engine::new(&rule.engine)?.active_status()?;
+        let purge = find_rule(&status, &rule.rule)?.state.purge.as_ref();
+        let files = amount(purge.map(|purge| purge.quarantined).unwrap_or_default());
+        if !is_interactive() {
+            return Err(
+                Exit::Usage.because(format!("this would delete {files} for good; confirm with --yes"))
+            );
+        }
+        if !confirm(&format!("Delete {files} for good?")) {
+            return Err(Exit::Failure.because("nothing was deleted"));
+        }
+    }
+    send("empty-quarantine", Some(&rule.rule), &rule.engine)
 }
 
 pub(super) fn scan(ScanOptions { waiting, engine: options }: &ScanOptions) -> Result<Exit> {

@@ -8,7 +8,7 @@ use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{ArchiveId, FileType};
 use coordinatool_policy_core::ports::Quarantine;
-use coordinatool_policy_core::purge::undelete::is_in_quarantine;
+use coordinatool_policy_core::purge::undelete::{end_of_quarantine, is_in_quarantine};
 use serde::Serialize;
 
 use super::output::{FilePath, Names, copy_name, json, state_name, time};
@@ -68,11 +68,21 @@ impl<'a> Listing<'a> {
             Format::Long | Format::Json => file.deleted.map(|deleted| self.copy_of(deleted)),
             Format::Path | Format::Null => None,
         };
+        let until = match copy {
+            Some(_) if self.has_quarantine == Some(true) => {
+                file.deleted.and_then(|file| self.end_of_quarantine(file))
+            }
+            _ => None,
+        };
         exit_on_error(match self.format {
             Format::Path => writeln!(self.out, "{path}"),
             Format::Null => self.out.write_all(path.as_bytes()).and_then(|()| self.out.write_all(b"\0")),
-            Format::Long => writeln!(self.out, "{} {path}", details(file, copy, &mut self.names)),
-            Format::Json => writeln!(self.out, "{}", json(&Record::new(file, path, copy))),
+            Format::Long => writeln!(self.out, "{} {path}", details(file, copy, until, &mut self.names)),
+            Format::Json => writeln!(
+                self.out,
+                "{}",
+                json(&Record { quarantined_until: until, ..Record::new(file, path, copy) })
+            ),
         });
     }
 
@@ -84,6 +94,11 @@ impl<'a> Listing<'a> {
             return copy_name(file, false);
         }
         is_in_quarantine(file, lustre).map_or("unknown", |is_quarantined| copy_name(file, is_quarantined))
+    }
+
+    /// After an error, [`Self::copy_of`] shows that the state is unknown.
+    fn end_of_quarantine(&self, file: &Deleted) -> Option<Timestamp> {
+        end_of_quarantine(file, &self.site.lustre, &self.site.index, self.site.now).ok()?
     }
 
     pub(super) fn finish(mut self) {
@@ -100,7 +115,7 @@ fn exit_on_error(written: io::Result<()>) {
     std::process::exit(Exit::Failure as i32);
 }
 
-fn details(file: &Match<'_>, copy: Option<&str>, names: &mut Names) -> String {
+fn details(file: &Match<'_>, copy: Option<&str>, until: Option<Timestamp>, names: &mut Names) -> String {
     let attributes = file.attributes;
     let letter = match attributes.file_type {
         FileType::File => 'f',
@@ -109,7 +124,10 @@ fn details(file: &Match<'_>, copy: Option<&str>, names: &mut Names) -> String {
         FileType::Special => 's',
     };
     let end = match file.deleted.zip(copy) {
-        Some((deleted, copy)) => format!("{} copy={copy} {}", time(deleted.time), file.fid),
+        Some((deleted, copy)) => {
+            let until = until.map(|until| format!(" until {}", time(until))).unwrap_or_default();
+            format!("{} copy={copy}{until} {}", time(deleted.time), file.fid)
+        }
         None => time(file.due.unwrap_or(attributes.mtime)),
     };
     format!(
@@ -145,6 +163,8 @@ struct Record {
     copy: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     due: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quarantined_until: Option<Timestamp>,
 }
 
 impl Record {
@@ -168,6 +188,7 @@ impl Record {
             deleted: file.deleted.map(|deleted| deleted.time),
             copy,
             due: file.due,
+            quarantined_until: None,
         }
     }
 }

@@ -139,6 +139,7 @@ fn run(command: Command) -> Result<Exit> {
             }
             PolicyCommand::Enable(options) => control::enable(&options),
             PolicyCommand::Disable(options) => control::send("disable", Some(&options.rule), &options.engine),
+            PolicyCommand::EmptyQuarantine(options) => control::empty_quarantine(&options),
             PolicyCommand::Import(options) => import::run(&options),
         },
     }

@@ -189,9 +189,11 @@ fn deleted_files(
             Ok(files) => files.into_iter().map(Ok).collect(),
             Err(error) => vec![Err(error)],
         })
-        .filter(|file| {
-            !matches!(file, Ok(Deleted { copy: CopyState::Migrated(_) | CopyState::Undeleted(_), .. }))
-        })
+        .filter(|file| !file.as_ref().is_ok_and(exists_under_another_fid))
+}
+
+pub(super) fn exists_under_another_fid(file: &Deleted) -> bool {
+    matches!(file.copy, CopyState::Migrated(_) | CopyState::Undeleted(_))
 }
 
 /// Returns the part of `path` below `directory`, which must contain it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::config::Config;
-use coordinatool_policy_core::indexer::{self, Indexer};
+use coordinatool_policy_core::indexer::{self, Indexer, ScanXattrs};
 use coordinatool_policy_core::policy::{Action, Policy, Rule};
 use coordinatool_policy_core::ports::{Error, PurgePorts, Quarantine, Result};
 use coordinatool_policy_core::purge::batch::total_amount;
@@ -37,6 +37,8 @@ const RESERVE_INTERVAL: Duration = Duration::from_secs(60);
 /// An idle reader waits this many times as long as it took to find its position in the changelog.
 const READER_IDLE_FACTOR: u32 = 4;
 const MAX_READER_DELAY: Duration = Duration::from_secs(10);
+/// If an MDT answers no read for this long, the indexer and the rules continue with the files of the others.
+const MDT_PATIENCE: Duration = Duration::from_secs(20);
 /// The limit for a step that copies file data with `lfs`.
 const MAX_COPY_TIME: Duration = Duration::from_secs(6 * 3600);
 
@@ -46,6 +48,7 @@ pub(super) enum Job {
     Indexer {
         mdts: Vec<MdtIndex>,
         scan_interval: Option<Duration>,
+        scan_xattrs: ScanXattrs,
     },
     /// Reads the changelog of an MDT. If no changelog user is configured for the MDT, this job fails and so
     /// raises an alert.
@@ -135,10 +138,12 @@ impl Job {
                 jobs.push(Self::Catalog(CatalogJob { destination, mdts: mdts.clone(), interval, keep }));
             }
         }
+        let writes_catalogs = config.catalog_interval.is_some() && !destinations.is_empty();
+        let scan_xattrs = ScanXattrs::of(&policy, config.scan_xattrs || writes_catalogs);
         jobs.push(Self::CatalogQueue { destinations });
 
         jobs.push(Self::Protections { policy });
-        jobs.push(Self::Indexer { mdts: mdts.clone(), scan_interval: config.scan_interval });
+        jobs.push(Self::Indexer { mdts: mdts.clone(), scan_interval: config.scan_interval, scan_xattrs });
         jobs.push(Self::Survey { config: Arc::clone(config), mdts });
         jobs
     }
@@ -173,7 +178,15 @@ impl Job {
     /// Creates the worker from its stored state, and returns the function that runs its steps.
     pub(super) fn start<'a>(&'a self, engine: &'a Engine, term: &'a Term) -> Result<Stepper<'a>> {
         match self {
-            Self::Indexer { mdts, scan_interval } => start_indexer(engine, term, mdts, *scan_interval),
+            Self::Indexer { mdts, scan_interval, scan_xattrs } => {
+                let (file_system, mdts) = (term.identity.clone(), mdts.clone());
+                let (scan_interval, scan_xattrs) = (*scan_interval, *scan_xattrs);
+                start_indexer(
+                    engine,
+                    term,
+                    indexer::Settings { file_system, mdts, scan_interval, scan_xattrs },
+                )
+            }
             Self::Reader { mdt, user } => start_reader(engine, term, *mdt, user.clone()?),
             Self::Probe { mdt, .. } => {
                 let mut probe = Probe::new(*mdt, &term.index)?;
@@ -209,17 +222,12 @@ impl Job {
     }
 }
 
-fn start_indexer<'a>(
-    engine: &'a Engine,
-    term: &'a Term,
-    mdts: &[MdtIndex],
-    scan_interval: Option<Duration>,
-) -> Result<Stepper<'a>> {
+fn start_indexer<'a>(engine: &'a Engine, term: &'a Term, settings: indexer::Settings) -> Result<Stepper<'a>> {
     let ports = indexer::Ports { index: &term.index, file_system: &engine.lustre, clock: &engine.clock };
-    let settings =
-        indexer::Settings { file_system: term.identity.clone(), mdts: mdts.to_vec(), scan_interval };
     let mut indexer = Indexer::new(settings, ports)?;
-    Ok(Box::new(move || indexer.step(ports).map(delay_after)))
+
+    let lustre = engine.lustre.with_patience(MDT_PATIENCE);
+    Ok(Box::new(move || indexer.step(indexer::Ports { file_system: &lustre, ..ports }).map(delay_after)))
 }
 
 fn start_reader<'a>(engine: &'a Engine, term: &'a Term, mdt: MdtIndex, user: String) -> Result<Stepper<'a>> {
@@ -246,8 +254,9 @@ fn start_runner<'a>(
     }
 
     let mut runner = Runner::new(policy, rule, mdts.to_vec(), runner_ports(engine, term, &engine.clients()))?;
-    let lustre = engine.lustre.with_threads(rule.limits.parallel);
-    let lists = Lists::new(&engine.lustre);
+    let reader = engine.lustre.with_patience(MDT_PATIENCE);
+    let lustre = reader.with_threads(rule.limits.parallel, rule.limits.parallel_scope);
+    let lists = Lists::new(engine);
     let log = DeletionLog(engine);
     let passes = if rule.action.watermark().is_some() { &engine.watermark_passes } else { &engine.passes };
     let mut ticket: Option<PassTicket<'_>> = None;
@@ -265,8 +274,8 @@ fn start_runner<'a>(
         // A reload can replace the clients between two steps.
         let clients = engine.clients();
         let purge = Some(PurgePorts { files: &lustre, quarantine: &lustre, lists: &lists, log: &log });
-        let step =
-            runner.step(policy, rule, runner::Ports { purge, ..runner_ports(engine, term, &clients) })?;
+        let ports = runner::Ports { purge, file_system: &reader, ..runner_ports(engine, term, &clients) };
+        let step = runner.step(policy, rule, ports)?;
         // A rule that is blocked during its pass over the index gives up its turn, so that it does not delay
         // the other rules.
         if step == Step::Idle || !runner.is_selecting() {
@@ -290,7 +299,7 @@ fn clean_up_after_purges(engine: &Engine, term: &Term, policy: &Policy) -> Resul
     // While a purge rule runs a step, its batch is in use and is not left over from a crash. Try again later.
     let Some(_purge_turn) = engine.purge_turn.try_lock_for(POLL_DELAY) else { return Ok(IDLE_DELAY) };
     let lustre = &engine.lustre;
-    let lists = Lists::new(lustre);
+    let lists = Lists::new(engine);
     let batches = lustre.batches()?;
     let log = DeletionLog(engine);
     let rescue = return_used_files(
@@ -303,6 +312,7 @@ fn clean_up_after_purges(engine: &Engine, term: &Term, policy: &Policy) -> Resul
     let has_purge_rule = policy.purge_rules().next().is_some();
     *engine.abandoned_files.lock() = if has_purge_rule { 0 } else { total_amount(&batches).files };
     rescue?;
+    log.delete_old_days()?;
     Ok(if has_purge_rule || !batches.is_empty() { PURGE_CLEANUP_INTERVAL } else { FINISHED })
 }
 

@@ -78,7 +78,10 @@ pub(super) fn reload(engine: &Engine) -> Result<()> {
 fn key_that_needs_restart(old: &Config, new: &Config) -> Option<&'static str> {
     let changes = [
         ("mount", old.mount != new.mount),
-        ("scan_threads", old.scan_threads != new.scan_threads),
+        (
+            "scan_threads",
+            (old.scan_threads, old.scan_threads_scope) != (new.scan_threads, new.scan_threads_scope),
+        ),
         ("state_dir", old.state_dir != new.state_dir),
         ("postgres_url_file", old.postgres_url_file != new.postgres_url_file),
         ("journal_dir", old.journal_dir != new.journal_dir),

@@ -51,7 +51,12 @@ impl Term {
         // Creating an indexer binds a new index to this file system, and fails if the index belongs to
         // another file system.
         Indexer::new(
-            indexer::Settings { file_system: identity.clone(), mdts: Vec::new(), scan_interval: None },
+            indexer::Settings {
+                file_system: identity.clone(),
+                mdts: Vec::new(),
+                scan_interval: None,
+                scan_xattrs: indexer::ScanXattrs::ForReports,
+            },
             indexer::Ports { index: &index, file_system: lustre, clock: &engine.clock },
         )?;
         let mdts = Mutex::new(lustre.mdts()?.into_iter().collect());

@@ -2,8 +2,10 @@
 
 use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{Details, Entry, Link};
-use coordinatool_policy_core::ports::{Directory, Examined, Location, Lookup, Parent, Place};
+use coordinatool_policy_core::file::{Attributes, Details, Entry, FileType, Hsm, Link, SavedXattrs};
+use coordinatool_policy_core::ports::{
+    Directory, Error, Examined, Listed, Location, Lookup, Needs, Parent, Place, Result, TimeSource,
+};
 use coordinatool_policy_core::purge::batch::DataOnMdt;
 
 use super::{Inode, Name, Namespace, PIN_XATTR, ROOT, mdt_of};
@@ -18,6 +20,27 @@ impl<H> Namespace<H> {
     pub fn entry(&self, fid: Fid, link: &Link) -> Entry {
         let attributes = self.inodes[&fid].visible_attributes();
         Entry { fid, parent: link.parent, name: link.name.clone(), attributes }
+    }
+
+    /// Like Lustre, a listing leaves out the xattrs of the files that have data and no HSM state.
+    pub fn listed(&self, fid: Fid, link: &Link) -> Listed {
+        let mut entry = self.entry(fid, link);
+        let file = &mut entry.attributes;
+        if file.file_type != FileType::File || file.size == 0 || file.hsm != Hsm::default() {
+            return Listed::Complete(entry);
+        }
+        file.project = None;
+        file.saved_xattrs = SavedXattrs::default();
+        file.reference = None;
+        Listed::Basic(entry)
+    }
+
+    /// Adds the present xattrs to the attributes of an earlier listing.
+    pub fn complete(&self, listed: &Entry) -> Result<Attributes> {
+        let inode =
+            self.inodes.get(&listed.fid).ok_or_else(|| Error::Lustre("the file is deleted".to_owned()))?;
+        let Attributes { project, saved_xattrs, reference, .. } = inode.visible_attributes();
+        Ok(Attributes { project, saved_xattrs, reference, ..listed.attributes.clone() })
     }
 
     pub fn look_up(&self, fid: Fid) -> Lookup<Entry> {
@@ -43,14 +66,18 @@ impl<H> Namespace<H> {
     }
 
     /// Unlike [`Self::inspect`], this also finds a file whose only names are in the quarantine.
-    pub fn examine(&self, fid: Fid, xattrs: &[String]) -> Lookup<Examined> {
+    pub fn examine(&self, fid: Fid, needs: &Needs) -> Lookup<Examined> {
         let Some(inode) = self.inodes.get(&fid) else { return Lookup::Gone };
         if inode.names.is_empty() {
             return Lookup::Unlinked;
         }
 
         let mut details =
-            Details { attributes: inode.attributes_on_mdt(), ..self.details(fid, inode, xattrs) };
+            Details { attributes: inode.attributes_on_mdt(), ..self.details(fid, inode, &needs.xattrs) };
+        if needs.times == TimeSource::MdtAndOsts {
+            details.attributes.mtime = inode.true_mtime();
+        }
+
         let mut parents = Vec::new();
         if inode.batches().next().is_some() {
             details.paths = None;

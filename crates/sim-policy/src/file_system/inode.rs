@@ -35,6 +35,8 @@ pub struct Inode<H = ()> {
     /// The time of a read whose close a client has cached. The MDT learns of it when it revokes the open
     /// lock.
     pub cached_read: Option<Timestamp>,
+    /// The time of a write that only the OSTs know of, because its client was evicted before the close.
+    pub unreported_write: Option<Timestamp>,
     pub is_pinned: bool,
     pub hides_project: bool,
     pub hides_paths: bool,
@@ -89,6 +91,10 @@ impl<H> Inode<H> {
     /// The number of links counts only the names that users see.
     pub fn visible_attributes(&self) -> Attributes {
         Attributes { links: self.links().count() as u32, ..self.attributes_on_mdt() }
+    }
+
+    pub fn true_mtime(&self) -> Timestamp {
+        self.attributes.mtime.max(self.unreported_write.unwrap_or(self.attributes.mtime))
     }
 
     pub fn flush_cached_read(&mut self) {

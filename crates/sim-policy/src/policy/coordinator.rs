@@ -11,6 +11,7 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HS_NOARCHIVE
 
 use super::site::Site;
 use super::thread::Thread;
+use crate::file_system::mdt_of;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Pending {
@@ -152,6 +153,10 @@ impl Coordinator for Thread<'_> {
                 mdt_limit: site.scenario.mdt_limit,
             };
             watch.step.load = Some(load.clone());
+            watch.step.occupied_slots.clear();
+            for request in daemon.pending.iter().filter(|request| request.is_delivered) {
+                *watch.step.occupied_slots.entry(mdt_of(request.fid)).or_default() += 1;
+            }
             Ok(load)
         })
     }

@@ -2,18 +2,19 @@
 //! its reads.
 
 use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{Details, Entry};
+use coordinatool_policy_core::file::{Attributes, Details, Entry};
 use coordinatool_policy_core::layout::Ost;
-use coordinatool_policy_core::ports::{Directory, Error, FileSystem, Lookup, Result};
+use coordinatool_policy_core::ports::{Directory, Error, FileSystem, Listed, Lookup, Result};
 
 use super::scenario::{OST_BYTES, POOLS};
 use super::thread::Thread;
-use crate::file_system::ROOT;
+use crate::file_system::{ROOT, mdt_of};
 
 impl Thread<'_> {
     /// Reads by name, so a concurrent rename can hide an entry or show it twice.
-    fn read_directory(&self, directory: Fid, after: &[u8]) -> Result<Vec<Entry>> {
+    fn read_directory(&self, directory: Fid, after: &[u8]) -> Result<Vec<Listed>> {
         self.call("list", Error::Lustre, |site, _| {
             site.file_error(directory)?;
             let page_len = site.page_len();
@@ -21,7 +22,7 @@ impl Thread<'_> {
             children.retain(|(_, link)| link.name.as_slice() > after && !self.has_foreign_mount);
             children.sort_by_key(|(_, link)| &link.name);
             children.truncate(page_len);
-            Ok(children.into_iter().map(|(fid, link)| site.namespace.entry(fid, link)).collect())
+            Ok(children.into_iter().map(|(fid, link)| site.namespace.listed(fid, link)).collect())
         })
     }
 }
@@ -34,7 +35,7 @@ impl FileSystem for Thread<'_> {
     fn list(
         &self,
         directories: &[Fid],
-        sink: &mut dyn FnMut(Vec<Entry>) -> Result<()>,
+        sink: &mut dyn FnMut(Vec<Listed>) -> Result<()>,
     ) -> Result<Vec<Result<()>>> {
         let renames_before = self.world.site().renames;
         let mut results = Vec::new();
@@ -47,7 +48,7 @@ impl FileSystem for Thread<'_> {
                     Err(error) => break Err(error),
                 };
                 let Some(last) = entries.last() else { break Ok(()) };
-                after.clone_from(&last.name);
+                after.clone_from(&last.entry().name);
                 batch.extend(entries);
                 if batch.len() >= self.world.site().page_len() {
                     sink(std::mem::take(&mut batch))?;
@@ -58,6 +59,24 @@ impl FileSystem for Thread<'_> {
         let site = &mut *self.world.site();
         site.report.renames_during_listings += site.renames - renames_before;
         Ok(results)
+    }
+
+    fn complete(&self, files: &[&Entry]) -> Vec<Result<Attributes>> {
+        files
+            .iter()
+            .map(|file| self.call("complete", Error::Lustre, |site, _| site.namespace.complete(file)))
+            .collect()
+    }
+
+    fn lack_paths(&self, fids: &[Fid]) -> Vec<bool> {
+        let lacks_path = |fid| {
+            self.call("lacks_path", Error::Lustre, |site, _| Ok(!site.namespace.inodes.contains_key(fid)))
+        };
+        fids.iter().map(|fid| lacks_path(fid) == Ok(true)).collect()
+    }
+
+    fn mdt_of(&self, fid: Fid) -> Result<MdtIndex> {
+        Ok(MdtIndex(mdt_of(fid) as u32))
     }
 
     fn look_up(&self, fids: &[Fid]) -> Vec<Result<Lookup<Entry>>> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinatool_policy_core::condition::{Condition, Context, NoAccounts};
 use coordinatool_policy_core::file::ArchiveId;
 use coordinatool_policy_core::hints::Hints;
-use coordinatool_policy_core::policy::{Action, Limits, Policy, Rule, Watermark};
+use coordinatool_policy_core::policy::{Action, Limits, Policy, Rule, Scope, Watermark};
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::rng::Rng;
 
@@ -144,6 +144,7 @@ impl Rules {
                 min_errors: rng.between(1, 4),
                 max_error_percent: 50.0,
                 parallel: if scenario.is_large() { 60 } else { rng.between(1, 5) as usize },
+                parallel_scope: if rng.one_in(2) { Scope::PerMdt } else { Scope::Total },
             },
         }
     }

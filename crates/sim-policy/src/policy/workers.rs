@@ -7,7 +7,7 @@ use std::time::Duration;
 use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Step;
 use coordinatool_policy_core::catalog::{self, Writer};
-use coordinatool_policy_core::indexer::{self, Indexer, Settings};
+use coordinatool_policy_core::indexer::{self, Indexer, ScanXattrs, Settings};
 use coordinatool_policy_core::policy::Policy;
 use coordinatool_policy_core::ports::{Actions, Error, Result};
 use coordinatool_policy_core::reader::Reader;
@@ -69,6 +69,7 @@ impl World {
                 file_system: if has_foreign_mount { "foreign" } else { "original" }.to_owned(),
                 mdts: (0..mdts as u32).map(MdtIndex).collect(),
                 scan_interval: site.scenario.scan_only.then_some(Duration::from_secs(30)),
+                scan_xattrs: ScanXattrs::ForReports,
             },
             users: site.logs.each_ref().map(|log| log.user()),
             has_foreign_mount,

@@ -228,7 +228,7 @@ impl Site {
             }
             Finding::Directory { matches: is_old && is_selected }
         } else {
-            let is_old = self.is_old(attributes.atime.max(attributes.mtime), rule.age)
+            let is_old = self.is_old(attributes.atime.max(inode.true_mtime()), rule.age)
                 && (rule.ignore_ctime || self.is_old(attributes.ctime, rule.age));
             let list = self.lists.get(rule.name).and_then(|directory| directory.lists.get(&attributes.uid));
             let listing = list.and_then(|list| list.get(&fid)).copied().filter(|listing| {

@@ -3,6 +3,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, Link};
@@ -10,16 +11,16 @@ use coordinatool_policy_core::layout::Ost;
 use coordinatool_policy_core::paths;
 use coordinatool_policy_core::ports::{
     Changelog, Clearing, Creation, Credentials, Directory, DirectoryPath, Error, Examined, FileSystem,
-    InodeUsage, Lookup, Needs, Place, PurgeFiles, Rebuilder, Record, Removal, Result,
+    InodeUsage, Listed, Lookup, Needs, Place, PurgeFiles, Rebuilder, Record, Removal, Result, Sought,
 };
-use coordinatool_policy_core::purge::batch;
+use coordinatool_policy_core::purge::batch::{self, PurgedFile, QuarantineBatch};
 
 use super::checker::{Evidence, Watch};
 use super::scenario::Resource;
 use super::site::Site;
 use super::thread::Thread;
 use super::users::FILE_BYTES;
-use crate::file_system::{Name, ROOT};
+use crate::file_system::{Name, ROOT, mdt_of};
 
 /// The longest time for which a request waits for the failover of an MDT.
 const MAX_FAILOVER_MS: u64 = 3_000_000;
@@ -33,13 +34,13 @@ impl FileSystem for Thread<'_> {
     fn list(
         &self,
         directories: &[Fid],
-        sink: &mut dyn FnMut(Vec<Entry>) -> Result<()>,
+        sink: &mut dyn FnMut(Vec<Listed>) -> Result<()>,
     ) -> Result<Vec<Result<()>>> {
         let mut results = Vec::new();
         for directory in directories {
             let entries = self.call("list", Error::Lustre, |site, _| {
                 let children = site.namespace.children(*directory);
-                Ok(children.map(|(fid, link)| site.namespace.entry(fid, link)).collect())
+                Ok(children.map(|(fid, link)| site.namespace.listed(fid, link)).collect())
             });
             results.push(match entries {
                 Ok(entries) => Ok(sink(entries)?),
@@ -47,6 +48,24 @@ impl FileSystem for Thread<'_> {
             });
         }
         Ok(results)
+    }
+
+    fn complete(&self, files: &[&Entry]) -> Vec<Result<Attributes>> {
+        files
+            .iter()
+            .map(|file| self.call("complete", Error::Lustre, |site, _| site.namespace.complete(file)))
+            .collect()
+    }
+
+    fn lack_paths(&self, fids: &[Fid]) -> Vec<bool> {
+        let lacks_path = |fid| {
+            self.call("lacks_path", Error::Lustre, |site, _| Ok(!site.namespace.inodes.contains_key(fid)))
+        };
+        fids.iter().map(|fid| lacks_path(fid) == Ok(true)).collect()
+    }
+
+    fn mdt_of(&self, fid: Fid) -> Result<MdtIndex> {
+        Ok(MdtIndex(mdt_of(fid) as u32))
     }
 
     fn look_up(&self, fids: &[Fid]) -> Vec<Result<Lookup<Entry>>> {
@@ -78,22 +97,34 @@ impl FileSystem for Thread<'_> {
 }
 
 impl PurgeFiles for Thread<'_> {
-    fn examine(&self, fids: &[Fid], needs: &Needs) -> Vec<Result<Lookup<Examined>>> {
-        let examine = |&fid| {
+    fn examine(&self, files: &[Sought], needs: &Needs) -> Vec<Result<Lookup<Examined>>> {
+        let examine = |&Sought { fid, .. }| {
             self.purge_call("examine", |site, watch| {
                 site.observe_examination(watch, fid);
-                Ok(site.namespace.examine(fid, &needs.xattrs))
+                Ok(site.namespace.examine(fid, needs))
             })
         };
-        fids.iter().map(examine).collect()
+        files.iter().map(examine).collect()
     }
 
-    fn first_places(&self, files: &[(Fid, usize)]) -> Vec<Result<Option<Vec<Place>>>> {
-        let read = |&(fid, count): &(Fid, usize)| {
-            self.purge_call("first_places", |site, _| {
-                site.last_handled = fid;
-                let places = site.namespace.inodes.get(&fid).map(|inode| site.namespace.places(inode));
-                Ok(places.and_then(|places| places.get(..count).map(<[_]>::to_vec)))
+    fn have_same_names(&self, batch: &QuarantineBatch, files: &[&PurgedFile]) -> Vec<Result<bool>> {
+        let read = |file: &&PurgedFile| {
+            self.purge_call("has_same_names", |site, _| {
+                site.last_handled = file.fid;
+                let Some(inode) = site.namespace.inodes.get(&file.fid) else { return Ok(false) };
+                let places = site.namespace.places(inode);
+                let mut expected: Vec<_> =
+                    file.names.iter().map(|name| Place::Visible(name.path.clone())).collect();
+
+                // For a file with one name, the engine only counts the links.
+                if let [only] = file.names.as_slice() {
+                    let has_name = inode.links().any(|link| link.parent == only.parent);
+                    if has_name && places.len() == 2 && places.contains(&expected[0]) {
+                        return Ok(true);
+                    }
+                }
+                expected.push(Place::InQuarantine(batch.clone()));
+                Ok(places.starts_with(&expected))
             })
         };
         files.iter().map(read).collect()

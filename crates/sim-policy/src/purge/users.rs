@@ -102,6 +102,19 @@ impl Site {
         self.advance_time(1000);
     }
 
+    /// An eviction takes longer than the purge of a batch, so call this only between two steps of the engine.
+    pub fn evict_writer(&mut self) {
+        self.advance_time(1000);
+        let (fid, time) = (self.random_inode(), self.time());
+        let inode = self.namespace.inodes.get(&fid);
+        if inode.is_some_and(|inode| {
+            !inode.is_directory() && inode.has_link() && inode.batches().next().is_none()
+        }) {
+            self.use_file(fid, "written by an evicted client", |inode| inode.unreported_write = Some(time));
+        }
+        self.advance_time(1000);
+    }
+
     fn act_on_directory(&mut self, fid: Fid, link: &Link) {
         let child = Link { parent: fid, name: b"z".into() };
         match self.rng.below(6) {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinatool_policy_api::index::MdtIndex;
-use coordinatool_policy_core::indexer::{self, Indexer, Settings};
+use coordinatool_policy_core::indexer::{self, Indexer, ScanXattrs, Settings};
 use coordinatool_policy_core::policy::Policy;
 use coordinatool_policy_core::ports::{Error, PurgePorts, Quarantine, Result};
 use coordinatool_policy_core::reader::Reader;
@@ -76,6 +76,7 @@ impl World {
             file_system: "scratch".to_owned(),
             mdts: if scan_only { Vec::new() } else { vec![MdtIndex(0)] },
             scan_interval: scan_only.then_some(SCAN_INTERVAL),
+            scan_xattrs: ScanXattrs::ForReports,
         };
         let engine = Rc::new(Engine { process, policy, settings, is_purging: Cell::new(false) });
 

@@ -134,6 +134,7 @@ impl World {
             0..30 if has_crashed => self.undelete_after_restart(),
             22..28 if restores_often => self.site().restore_index(),
             28..32 if restores_often => self.site().back_up_index(),
+            0..3 if self.nesting.get() == 0 => self.site().evict_writer(),
             0..15 => self.site().user_acts(false),
             15..19 => self.undelete_something(),
             19..22 => self.repair(),

@@ -10,9 +10,7 @@ use super::goal::Goal;
 use super::survivors::{FileOutcome, Removals};
 use super::{MAX_GAP, PurgeContext, RunKind, batches, fids_of_files, markers, with_names};
 use crate::decision::{Reason, Verdict};
-use crate::ports::{
-    Credentials, Error, Examined, Linking, Lookup, Place, PurgeEvent, Removal, Result, Transaction,
-};
+use crate::ports::{Credentials, Error, Examined, Linking, Lookup, PurgeEvent, Removal, Result, Transaction};
 use crate::purge::Notice;
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
 use crate::runner::candidate_queue::CandidateQueue;
@@ -201,6 +199,7 @@ fn take_candidates(
 
     let mut after_batch = goal.clone();
     let mut taken = Vec::new();
+    let mut examined = 0;
     for (candidate, row) in next.into_iter().zip(rows) {
         if let Some(file) = row.map(|row| row.entry.attributes).filter(|file| goal.needs(file)) {
             // If the batch frees less than expected, the next one starts with this file.
@@ -210,8 +209,9 @@ fn take_candidates(
             after_batch.count_as_freed(&file, file.size);
             taken.push(candidate);
         }
-        candidates.remove_first(1);
+        examined += 1;
     }
+    candidates.remove_first(examined);
     Ok(taken)
 }
 
@@ -235,7 +235,7 @@ fn check(candidates: &[Candidate], run: &mut PurgeContext<'_, '_>) -> Result<Vec
                 Err(Obstacle::Ineligible(Reason::Deleted))
             }
             Err(error) => {
-                run.results.fail(candidate, error);
+                run.results.fail_to_read(candidate, error);
                 continue;
             }
         };
@@ -266,7 +266,7 @@ fn judge(
         Verdict::Unknown => return Err(Obstacle::Unknown),
         Verdict::Eligible => {}
     }
-    if !notice.still_applies_to(&file.details.attributes, run.purge) {
+    if !notice.covers_times_of_osts(&file.details.attributes, run.purge) {
         return Err(Obstacle::Changed);
     }
 
@@ -432,14 +432,11 @@ fn files_with_same_names(
     results: &mut FileResults,
     run: &PurgeContext<'_, '_>,
 ) -> BTreeSet<Fid> {
-    let counts: Vec<_> = files.iter().map(|file| (file.fid, file.names.len() + 1)).collect();
     let mut unchanged = BTreeSet::new();
-    for (file, places) in files.iter().zip(run.ports.files.first_places(&counts)) {
-        let checked = file.names.iter().map(|name| Place::Visible(name.path.clone()));
-        let expected: Vec<_> = checked.chain([Place::InQuarantine(batch.clone())]).collect();
-        match places {
-            Ok(Some(places)) if places == expected => unchanged.extend([file.fid]),
-            Ok(_) => {}
+    for (file, is_unchanged) in files.iter().zip(run.ports.files.have_same_names(batch, files)) {
+        match is_unchanged {
+            Ok(true) => unchanged.extend([file.fid]),
+            Ok(false) => {}
             Err(error) => drop(results.insert(file.fid, failed(error))),
         }
     }

@@ -110,7 +110,7 @@ impl Publishing {
     fn paths_of(&mut self, file: &Entry, run: &PurgeContext<'_, '_>) -> Result<Vec<Option<Vec<u8>>>> {
         if file.attributes.links > 1
             && let Some(Ok(Lookup::Found(current))) =
-                run.ports.files.examine(&[file.fid], &Needs::default()).pop()
+                run.ports.files.examine(&[file.fid.into()], &Needs::default()).pop()
             && let Some(paths) = current.details.paths
         {
             return Ok(paths.into_iter().map(Some).collect());

@@ -32,7 +32,10 @@ use super::results::StepResults;
 use super::space_to_free::SpaceToFree;
 use super::{Context, Progress};
 use crate::documents;
-use crate::ports::{Credentials, Error, Examined, Lookup, Needs, PurgePorts, Removal, Result, Transaction};
+use crate::file::{Link, Row};
+use crate::ports::{
+    Credentials, Error, Examined, Lookup, Needs, PurgePorts, Removal, Result, Sought, TimeSource, Transaction,
+};
 use crate::purge::batch::{BatchState, Name, PurgedFile, QuarantineBatch};
 use crate::purge::{Notice, Purge, PurgeBookkeeping};
 use crate::{Fid, Step};
@@ -48,6 +51,8 @@ pub(super) enum RunKind {
     Requested,
     /// Only looks after the quarantine, and has no report.
     Sweep,
+    /// A sweep that ends the quarantine of all the rule's files. `ctool policy empty-quarantine` starts it.
+    Emptying,
 }
 
 /// The facts about the engine that a run needs.
@@ -110,7 +115,7 @@ impl PurgeRun {
         let bookkeeping: PurgeBookkeeping =
             documents::load(context.ports.index, &PurgeBookkeeping::key(&context.decider.rule.name))?;
         let goal = match setup.kind {
-            RunKind::Sweep => Goal::default(),
+            RunKind::Sweep | RunKind::Emptying => Goal::default(),
             _ => Goal::measure(purge, ports, state, space_to_free)?,
         };
 
@@ -118,7 +123,7 @@ impl PurgeRun {
         let files = Stage::Files(Box::default());
         let directories = Stage::Directories(Directories::default());
         let stages = match setup.kind {
-            RunKind::Sweep => vec![Stage::TakeOver, Stage::Sweep(Sweep::default())],
+            RunKind::Sweep | RunKind::Emptying => vec![Stage::TakeOver, Stage::Sweep(Sweep::default())],
             // The notices of the earlier definition are deleted, so this only empties its lists.
             RunKind::Dry if state.lists_outdated => {
                 vec![Stage::TakeOver, Stage::QuarantineCount, publishing, files, directories]
@@ -286,10 +291,18 @@ impl PurgeContext<'_, '_> {
 
     /// Reads files from Lustre, with everything that the policy tests.
     fn examine(&self, fids: &[Fid]) -> Result<Vec<Result<Lookup<Examined>>>> {
+        self.examine_with(fids, TimeSource::MdtAndOsts)
+    }
+
+    fn examine_with(&self, fids: &[Fid], times: TimeSource) -> Result<Vec<Result<Lookup<Examined>>>> {
         let policy = self.context.decider.policy;
         let rows = self.context.ports.index.rows(fids)?;
-        let needs = Needs { xattrs: policy.xattrs(), project: policy.tests_project() };
-        let mut lookups = self.ports.files.examine(fids, &needs);
+        let link_of = |row: &Row| Link { parent: row.entry.parent, name: row.entry.name.clone() };
+        let files =
+            fids.iter().zip(&rows).map(|(fid, row)| Sought { fid: *fid, link: row.as_ref().map(link_of) });
+
+        let needs = Needs { xattrs: policy.xattrs(), project: policy.tests_project(), times };
+        let mut lookups = self.ports.files.examine(&files.collect::<Vec<_>>(), &needs);
 
         // A restore counts as an access, but Lustre does not record its time. Only the index has it.
         for (lookup, row) in lookups.iter_mut().zip(rows) {
@@ -315,8 +328,10 @@ impl PurgeContext<'_, '_> {
         let mut refusals: BTreeMap<_, _> = fids.iter().copied().zip(removals).collect();
         refusals.retain(|_, removal| *removal != Removal::Removed);
 
-        let refused = Vec::from_iter(refusals.keys().copied());
-        for (fid, lookup) in refused.iter().zip(self.ports.files.examine(&refused, &Needs::default())) {
+        let refused: Vec<Sought> = refusals.keys().map(|fid| (*fid).into()).collect();
+        for (Sought { fid, .. }, lookup) in
+            refused.iter().zip(self.ports.files.examine(&refused, &Needs::default()))
+        {
             if matches!(lookup, Ok(Lookup::Gone | Lookup::Unlinked)) {
                 refusals.remove(fid);
             }

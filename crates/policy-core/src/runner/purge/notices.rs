@@ -10,7 +10,7 @@ use crate::condition::{FileView, Truth};
 use crate::decision::Verdict;
 use crate::file::Row;
 use crate::paths::Paths;
-use crate::ports::{Examined, Lookup, Place, Result};
+use crate::ports::{Examined, Lookup, Place, Result, TimeSource};
 use crate::purge::Notice;
 use crate::runner::selection::Candidate;
 use crate::time::MAX_CLOCK_STEP;
@@ -111,9 +111,10 @@ impl Addition {
         };
         self.note_matched_exemptions(run)?;
 
-        // Reads leave no changelog record, so the index also nominates files that are in daily use.
+        // Reads leave no changelog record, so the index also nominates files that are in daily use. The OSTs are
+        // queried only before the purge, because that triples the requests.
         let fids = self.nominated_files_without_notice(run)?;
-        for (fid, lookup) in fids.iter().zip(run.examine(&fids)?) {
+        for (fid, lookup) in fids.iter().zip(run.examine_with(&fids, TimeSource::Mdt)?) {
             match lookup {
                 Ok(Lookup::Found(file)) => self.add_if_old(&file, run),
                 Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal) => run.results.read_again(*fid),

@@ -264,7 +264,7 @@ fn protection(
 
 /// Returns `None` if any name of the file is unknown.
 fn places_of(fid: Fid, run: &PurgeContext<'_, '_>) -> Result<Option<Vec<Place>>> {
-    let file = found(run.ports.files.examine(&[fid], &Needs::default()).pop())?;
+    let file = found(run.ports.files.examine(&[fid.into()], &Needs::default()).pop())?;
     Ok(file.map_or(Some(Vec::new()), |file| file.places))
 }
 

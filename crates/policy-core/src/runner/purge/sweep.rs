@@ -8,7 +8,7 @@ use coordinatool_policy_api::purge::QuarantineProblem;
 
 use super::goal::Goal;
 use super::survivors::{self, FileOutcome, files_with, unreturned_files};
-use super::{PurgeContext, allocated_amount, batches, markers, records};
+use super::{PurgeContext, RunKind, allocated_amount, batches, markers, records};
 use crate::Step;
 use crate::ports::{Error, Result, Transaction};
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
@@ -99,6 +99,7 @@ fn needs_work(batch: &QuarantineBatch, run: &PurgeContext<'_, '_>) -> bool {
             let first_seen = run.bookkeeping.interrupted_batches.get(&batch.serial);
             first_seen.is_some_and(|seen| now.since(*seen) > INTERRUPTED_BATCH_WAIT)
         }
+        BatchState::Quarantined if run.setup.kind == RunKind::Emptying => true,
         BatchState::Quarantined => is_foreign(batch, run) || now.since(batch.start) > run.period_of(batch),
         BatchState::Stranded => true,
     }
@@ -123,7 +124,9 @@ fn sweep_batch(batch: &QuarantineBatch, run: &mut PurgeContext<'_, '_>) -> Resul
 
     let outcomes = match batch.state {
         BatchState::Unfinished => batches::finish(batch, &files, None, run)?,
-        BatchState::Quarantined if is_foreign(batch, run) => return adopt(batch, &files, run).map(|()| None),
+        BatchState::Quarantined if is_foreign(batch, run) && run.setup.kind != RunKind::Emptying => {
+            return adopt(batch, &files, run).map(|()| None);
+        }
         BatchState::Quarantined | BatchState::Expired => batches::delete(batch, &files, None, run)?,
         BatchState::Stranded => return_stranded_files(batch, &files, run)?,
     };

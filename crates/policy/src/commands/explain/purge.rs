@@ -75,7 +75,8 @@ pub(super) fn complete_verdict(
 
 /// Returns why no purge rule can take a file or a directory as it is.
 fn obstacle(site: &Site, file: &Details) -> Result<Option<Reason>> {
-    let Some(Lookup::Found(found)) = site.lustre.examine(&[file.fid], &Needs::default()).pop().transpose()?
+    let Some(Lookup::Found(found)) =
+        site.lustre.examine(&[file.fid.into()], &Needs::default()).pop().transpose()?
     else {
         return Ok(Some(Reason::Deleted));
     };

@@ -3,6 +3,7 @@
 mod directories;
 mod files;
 mod quarantine;
+mod renamed;
 mod report;
 
 use std::cmp::Reverse;
@@ -15,6 +16,7 @@ use coordinatool_cli_common::text::{shown, span};
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::file::FileType;
 use coordinatool_policy_core::ports::{self, FileSystem, Index};
+use coordinatool_policy_core::purge::undelete::is_in_quarantine;
 use coordinatool_policy_core::undelete::{Refusal, is_hidden_name};
 use coordinatool_policy_core::{Fid, paths};
 
@@ -88,12 +90,7 @@ pub(super) fn run_on(site: &Site, options: &UndeleteOptions) -> Result<Exit> {
     let top = old_path.as_deref().unwrap_or_default();
     let records: Records<'_> = match record_of_fid {
         Some(file) => Box::new(std::iter::once(Ok(file))),
-        None => {
-            let records = site
-                .deleted_below(top)
-                .filter(|file| !file.as_ref().is_ok_and(is_temporary_file_of_undelete));
-            visible_records(site, top, Box::new(records))?
-        }
+        None => records_below(site, top, options)?,
     };
 
     let exit = if options.list {
@@ -115,6 +112,25 @@ pub(super) fn run_on(site: &Site, options: &UndeleteOptions) -> Result<Exit> {
         return Err(exit.because(format!("no deleted file matches {}{period}", site.absolute(top))));
     }
     Ok(Exit::success_if(exit == Exit::Success && is_index_complete))
+}
+
+/// Returns the records that the command selects by path, sorted by path.
+fn records_below<'a>(site: &'a Site, top: &'a [u8], options: &UndeleteOptions) -> Result<Records<'a>> {
+    // The search for renamed directories runs as root, so a user must first be able to reach its start.
+    if let Some(requester) = &site.requester {
+        requester.check_may_reach(site, top)?;
+    }
+
+    let records = renamed::merge(Box::new(site.deleted_below(top)), renamed::records_moved_to(site, top)?);
+    let records = records.filter(|file| !file.as_ref().is_ok_and(is_temporary_file_of_undelete));
+    let records = visible_records(site, top, Box::new(records))?;
+    if !options.purged {
+        return Ok(records);
+    }
+
+    let if_quarantined =
+        |file: Deleted| Ok(if is_in_quarantine(&file, &site.lustre)? { Some(file) } else { None });
+    Ok(Box::new(records.filter_map(move |file| file.and_then(if_quarantined).transpose())))
 }
 
 fn relative_to_mount(site: &Site, path: &Path) -> Result<Vec<u8>> {

@@ -134,7 +134,7 @@ impl Requester {
     }
 
     /// Fails if the client has disconnected, or the time is up.
-    fn check_not_stopped(&self) -> ports::Result<()> {
+    pub(in crate::commands) fn check_not_stopped(&self) -> ports::Result<()> {
         if self.is_stopped.load(Ordering::Relaxed) {
             return Err(ports::Error::Lustre("the command was stopped before its end".to_owned()));
         }

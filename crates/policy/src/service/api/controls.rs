@@ -25,6 +25,7 @@ pub(super) enum RuleCommand {
     /// Enables the rule. The string is the definition of the rule that the administrator has reviewed.
     Enable(String),
     Disable,
+    EmptyQuarantine,
 }
 
 /// The result of a command. The engine has stored the command when it responds.
@@ -58,6 +59,10 @@ enum Conflict<'a> {
     OtherDefinition { rule: &'a str },
     #[error("cannot disable {rule}: it has no dry-run mode; use `ctool policy pause {rule}`")]
     NoDryRunMode { rule: &'a str },
+    #[error(
+        "cannot empty the quarantine of {rule}: only a purge rule that is enabled and not paused can do that"
+    )]
+    NoActivePurge { rule: &'a str },
 }
 
 impl Command {
@@ -114,6 +119,12 @@ impl RuleCommand {
                 controls.enabled.remove(name);
                 Reply::new(format!("The rule {name} is in dry-run mode."))
             }
+            Self::EmptyQuarantine => {
+                *controls.emptying_requests.entry(name.clone()).or_default() += 1;
+                Reply::new(format!(
+                    "Requested that {name} deletes its quarantined files. `ctool policy status` shows what remains."
+                ))
+            }
         })
     }
 
@@ -126,6 +137,11 @@ impl RuleCommand {
                 Err(Conflict::OtherDefinition { rule: name })
             }
             Self::Disable if !rule.action.is_destructive() => Err(Conflict::NoDryRunMode { rule: name }),
+            Self::EmptyQuarantine
+                if rule.action.purge().is_none() || controls.mode(policy, rule) != Mode::Active =>
+            {
+                Err(Conflict::NoActivePurge { rule: name })
+            }
             _ => Ok(()),
         }
     }

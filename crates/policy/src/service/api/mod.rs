@@ -74,6 +74,8 @@ const OPERATIONS: &[Operation] = &[
         .takes::<Approval>()
         .returns::<Reply>(),
     act("/api/v1/policy/rules/{name}/disable", "Return a rule to dry-run mode").returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/empty-quarantine", "Delete the files in a purge rule's quarantine now")
+        .returns::<Reply>(),
     read("/api/v1/openapi.json", "Get this document", &[]),
     read("/metrics", "Get the metrics in the Prometheus text format", &[]),
 ];
@@ -138,7 +140,13 @@ async fn rule_command(
         "resume" => RuleCommand::Resume,
         "enable" => RuleCommand::Enable(body::parse::<Approval>(&bytes)?.definition),
         "disable" => RuleCommand::Disable,
-        _ => return Err(no_such_verb(&verb, "run, pause, resume, enable, disable and preview")),
+        "empty-quarantine" => RuleCommand::EmptyQuarantine,
+        _ => {
+            return Err(no_such_verb(
+                &verb,
+                "run, pause, resume, enable, disable, empty-quarantine and preview",
+            ));
+        }
     };
     if !matches!(command, RuleCommand::Enable(_)) {
         body::nothing(&bytes)?;

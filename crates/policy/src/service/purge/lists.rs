@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use coordinatool_cli_common::text::{shown, span};
 use coordinatool_policy_core::file::ROOT_UID;
@@ -12,8 +13,10 @@ use coordinatool_policy_core::purge::{ListedFile, Purge};
 use coordinatool_policy_lustre::{ListFiles, LookupError, Lustre, User, UserView};
 
 use super::local_time;
+use crate::service::engine::Engine;
 
 pub(in crate::service) struct Lists<'a> {
+    engine: &'a Engine,
     lustre: &'a Lustre,
     /// What the owner of the current draft may learn.
     visible_paths: RefCell<VisiblePaths>,
@@ -27,8 +30,8 @@ enum VisiblePaths {
 }
 
 impl<'a> Lists<'a> {
-    pub(in crate::service) fn new(lustre: &'a Lustre) -> Self {
-        Self { lustre, visible_paths: RefCell::new(VisiblePaths::None) }
+    pub(in crate::service) fn new(engine: &'a Engine) -> Self {
+        Self { engine, lustre: &engine.lustre, visible_paths: RefCell::new(VisiblePaths::None) }
     }
 
     fn files(&self) -> ListFiles<'a> {
@@ -45,8 +48,8 @@ impl<'a> Lists<'a> {
     }
 
     /// Returns the path as the list shows it, or `None` if the owner could not find it in the file system.
-    fn shown_path(&self, path: &[u8]) -> Result<Option<String>> {
-        let absolute = self.lustre.mount_point().join(OsStr::from_bytes(path));
+    fn shown_path(&self, login_mount: &Path, path: &[u8]) -> Result<Option<String>> {
+        let absolute = login_mount.join(OsStr::from_bytes(path));
         let may_learn = match &mut *self.visible_paths.borrow_mut() {
             VisiblePaths::All => true,
             VisiblePaths::None => false,
@@ -96,9 +99,11 @@ impl PurgeLists for Lists<'_> {
         let mut files: Vec<_> = files.iter().collect();
         files.sort_by_key(|(_, path)| path);
 
+        let config = self.engine.config();
         let mut text = String::new();
         for (file, path) in files {
-            let path = path.as_deref().map(|path| self.shown_path(path)).transpose()?.flatten();
+            let path =
+                path.as_deref().map(|path| self.shown_path(&config.login_mount, path)).transpose()?.flatten();
             let path = path.as_deref().unwrap_or("-");
             text += &format!("{}\t{}\t{}\t{path}\n", local_time(file.due), file.size, file.fid);
         }
@@ -112,14 +117,19 @@ impl PurgeLists for Lists<'_> {
 }
 
 fn header(purge: &Purge) -> String {
+    let age = span(purge.age.unwrap_or_default());
+    let (used, to_use) = if purge.ignore_atime { ("changed", "change") } else { ("used", "use") };
     let mut lines = vec![
+        format!("These files of yours have not been {used} for {age}. Each can be deleted from its date."),
         format!(
-            "These files of yours have not been used for {}. Each can be deleted from its date.",
-            span(purge.age.unwrap_or_default())
+            "A file that you {to_use} before then is kept, although it can stay in this list until its date."
         ),
-        "A file that you use before then is kept, although it can stay in this list until its date."
-            .to_owned(),
     ];
+    if !purge.ignore_atime {
+        lines.push(
+            "A read through a read-only mount, as with `apptainer -B DIR:DIR:ro`, is no use.".to_owned(),
+        );
+    }
     if !purge.quarantine.is_zero() {
         lines.push(format!("A deleted file can be undeleted for {}.", span(purge.quarantine)));
     }

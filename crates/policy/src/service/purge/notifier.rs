@@ -122,8 +122,9 @@ impl<'a> Notifier<'a> {
     fn letter(&self, announcement: &Announcement, user: Option<&str>) -> Letter {
         let Announcement { owner, new, due, listed, .. } = *announcement;
         let lustre = &self.engine.lustre;
-        let list = ListFiles(lustre).path(self.rule, owner);
-        let mount = lustre.mount_point().display();
+        let config = self.engine.config();
+        let list = ListFiles::path_below(&config.login_mount, self.rule, owner);
+        let mount = config.login_mount.display();
         let files = count(new.files, "file");
         let date = local_time(due);
 

@@ -127,7 +127,7 @@ impl Site {
         let Some(intent) = watch.intent.clone() else { return };
         let fid = request.fid;
         self.check_permission(watch, fid);
-        self.check_back_pressure(watch, &intent.rules.limits);
+        self.check_back_pressure(watch, fid, &intent.rules.limits);
         match request.kind {
             RequestKind::Remove => self.check_remove(watch, &intent, fid),
             RequestKind::Archive => {

@@ -109,7 +109,8 @@ pub struct StepWatch {
     has_read_controls: bool,
     used_bytes_before_batch: Option<[u64; 4]>,
     healthy_osts: [bool; 4],
-    submitted: u64,
+    /// For each MDT: the requests that the daemon had when the rule queried its load, and those submitted since.
+    pub occupied_slots: BTreeMap<usize, u64>,
     pub has_claim: bool,
     pub records: Vec<Record>,
     pub load: Option<Load>,

@@ -4,12 +4,13 @@ use coordinatool_policy_api::rule::{RuleState, RunEnd};
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::Row;
-use coordinatool_policy_core::policy::{Action, Limits, Watermark};
+use coordinatool_policy_core::policy::{Action, Limits, Scope, Watermark};
 use coordinatool_policy_core::ports::{Outcome, RequestKind, Result};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_RELEASED};
 
 use super::Watch;
 use crate::file_system::Inode;
+use crate::file_system::mdt_of;
 use crate::policy::scenario::{OST_BYTES, POOLS};
 use crate::policy::site::Site;
 use crate::policy::{Check, Exemption};
@@ -274,7 +275,7 @@ impl Site {
         }
     }
 
-    pub(super) fn check_back_pressure(&mut self, watch: &mut Watch, limits: &Limits) {
+    pub(super) fn check_back_pressure(&mut self, watch: &mut Watch, fid: Fid, limits: &Limits) {
         let load = watch.step.load.clone().unwrap_or_default();
         self.require(
             Check::DaemonIsNotLocked,
@@ -289,6 +290,7 @@ impl Site {
         };
         let is_overdue = |submitted_ms| self.now_ms >= submitted_ms + timeout_ms;
         let unfinished = own
+            .filter(|request| limits.parallel_scope == Scope::Total || mdt_of(request.fid) == mdt_of(fid))
             .filter(|request| !Exemption::RequestNeverDelivered.count_if(is_overdue(request.submitted_ms)))
             .count();
         self.require(
@@ -297,11 +299,12 @@ impl Site {
             format_args!("a request is submitted although {unfinished} are unfinished"),
         );
 
-        watch.step.submitted += 1;
+        let occupied = watch.step.occupied_slots.entry(mdt_of(fid)).or_default();
+        *occupied += 1;
         if let Some(limit) = load.mdt_limit {
             self.require(
                 Check::RestoresKeepTheirSlots,
-                load.background_requests + watch.step.submitted <= limit / 2,
+                *occupied <= limit / 2,
                 format_args!("a request takes a slot that is reserved for restores"),
             );
         }
