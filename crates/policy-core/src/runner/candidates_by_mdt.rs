@@ -16,31 +16,40 @@ const SHARED: MdtIndex = MdtIndex(0);
 
 #[derive(Debug)]
 pub(super) struct CandidatesByMdt {
-    queues: BTreeMap<MdtIndex, CandidateQueue>,
+    queues: Vec<(MdtIndex, CandidateQueue)>,
+    /// The last queue waits for the others, and has only the file that reaches `max_bytes`. If that file went
+    /// earlier, the run would continue beyond its limit.
+    ends_at_byte_limit: bool,
     by_sequence: BTreeMap<u64, MdtIndex>,
 }
 
 impl CandidatesByMdt {
     /// Keeps the order of all candidates, for a rule that submits no requests.
     pub(super) fn together(candidates: &[Candidate]) -> Self {
-        Self { queues: [(SHARED, CandidateQueue::new(candidates))].into(), by_sequence: BTreeMap::new() }
+        let queues = vec![(SHARED, CandidateQueue::new(candidates))];
+        Self { queues, ends_at_byte_limit: false, by_sequence: BTreeMap::new() }
     }
 
-    pub(super) fn new(candidates: Vec<Candidate>, file_system: &dyn FileSystem) -> Self {
+    pub(super) fn new(
+        mut candidates: Vec<Candidate>,
+        ends_at_byte_limit: bool,
+        file_system: &dyn FileSystem,
+    ) -> Self {
         let mut by_sequence = BTreeMap::new();
+        // The check of the file will report the error.
+        let mut mdt_of = |fid: Fid| {
+            *by_sequence.entry(fid.seq).or_insert_with(|| file_system.mdt_of(fid).unwrap_or(SHARED))
+        };
+
+        let last = if ends_at_byte_limit { candidates.pop() } else { None };
         let mut lists: BTreeMap<MdtIndex, Vec<Candidate>> = BTreeMap::new();
         for candidate in candidates {
-            // The check of the file will report the error.
-            let find = || file_system.mdt_of(candidate.fid).unwrap_or(SHARED);
-            lists
-                .entry(*by_sequence.entry(candidate.fid.seq).or_insert_with(find))
-                .or_default()
-                .push(candidate);
+            lists.entry(mdt_of(candidate.fid)).or_default().push(candidate);
         }
-        Self {
-            queues: lists.into_iter().map(|(mdt, list)| (mdt, CandidateQueue::new(&list))).collect(),
-            by_sequence,
-        }
+
+        let lists = lists.into_iter().chain(last.map(|last| (mdt_of(last.fid), vec![last])));
+        let queues = lists.map(|(mdt, list)| (mdt, CandidateQueue::new(&list))).collect();
+        Self { queues, ends_at_byte_limit, by_sequence }
     }
 
     pub(super) fn of(&self, fid: Fid) -> MdtIndex {
@@ -48,30 +57,43 @@ impl CandidatesByMdt {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.queues.values().all(CandidateQueue::is_empty)
+        self.ready().is_empty()
     }
 
-    /// Returns the MDTs that have candidates left.
+    /// Returns the MDTs that have candidates for the next step.
     pub(super) fn mdts(&self) -> Vec<MdtIndex> {
-        self.queues.iter().filter(|(_, queue)| !queue.is_empty()).map(|(mdt, _)| *mdt).collect()
+        self.ready().into_iter().map(|position| self.queues[position].0).collect()
     }
 
     /// `counts` has a number for each of [`Self::mdts`].
     pub(super) fn first(&self, counts: &[usize]) -> Vec<Candidate> {
-        let queues = self.queues.values().filter(|queue| !queue.is_empty());
-        queues.zip(counts).flat_map(|(queue, count)| queue.first(*count)).collect()
+        let ready = self.ready().into_iter().zip(counts);
+        ready.flat_map(|(position, count)| self.queues[position].1.first(*count)).collect()
     }
 
     pub(super) fn remove_first(&mut self, counts: &[usize]) {
-        for (queue, count) in self.queues.values_mut().filter(|queue| !queue.is_empty()).zip(counts) {
-            queue.remove_first(*count);
+        for (position, count) in self.ready().into_iter().zip(counts) {
+            self.queues[position].1.remove_first(*count);
         }
     }
 
     /// Returns the sum of the removed candidates and the next `count` of each MDT.
     pub(super) fn amount_up_to(&self, count: usize) -> Amount {
+        let ready = self.ready();
         let mut amount = Amount::default();
-        self.queues.values().for_each(|queue| amount.add(queue.amount_up_to(count)));
+        for (position, (_, queue)) in self.queues.iter().enumerate() {
+            amount.add(queue.amount_up_to(if ready.contains(&position) { count } else { 0 }));
+        }
         amount
+    }
+
+    /// Returns the positions of the queues from which the next step takes candidates.
+    fn ready(&self) -> Vec<usize> {
+        let mut ready: Vec<_> =
+            (0..self.queues.len()).filter(|position| !self.queues[*position].1.is_empty()).collect();
+        if self.ends_at_byte_limit && ready.len() > 1 {
+            ready.pop();
+        }
+        ready
     }
 }

@@ -43,8 +43,11 @@ struct Batch {
 
 impl Run {
     pub(super) fn new(context: &Context<'_>, selected: Selected) -> Self {
-        let candidates = if context.decider.rule.action.needs_mover() {
-            CandidatesByMdt::new(selected.candidates, context.ports.file_system)
+        let rule = context.decider.rule;
+        let candidates = if rule.action.needs_mover() {
+            let ends_at_byte_limit =
+                selected.used_limits.bytes.saturating_add(selected.amount.bytes) >= rule.limits.max_bytes;
+            CandidatesByMdt::new(selected.candidates, ends_at_byte_limit, context.ports.file_system)
         } else {
             CandidatesByMdt::together(&selected.candidates)
         };
