@@ -98,12 +98,23 @@ impl NodeSet {
         self.0.is_empty()
     }
 
+    /// Takes time in proportion to `other`, because a long list calls this for each name.
     fn combine(&mut self, operator: Operator, other: Self) {
         match operator {
             Operator::Union => self.0.extend(other.0),
-            Operator::Difference => self.0 = &self.0 - &other.0,
+            Operator::Difference => {
+                for host in &other.0 {
+                    self.0.remove(host);
+                }
+            }
             Operator::Intersection => self.0 = &self.0 & &other.0,
-            Operator::SymmetricDifference => self.0 = &self.0 ^ &other.0,
+            Operator::SymmetricDifference => {
+                for host in other.0 {
+                    if !self.0.remove(&host) {
+                        self.0.insert(host);
+                    }
+                }
+            }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Parsers for the values whose types belong to the daemon. The table of keys passes them on as text.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use coordinatool_base::config::parse_number;
@@ -91,12 +92,8 @@ pub(super) fn host_mapping(value: &str) -> Result<HostMapping, ValueError> {
 
     // Drop duplicate hosts. In the C coordinatool, a duplicate only doubles the chance that the random search
     // for a host starts at that host.
-    let mut hosts = Vec::new();
-    for host in movers::names(names)? {
-        if !hosts.contains(&host) {
-            hosts.push(host);
-        }
-    }
+    let (mut hosts, mut seen) = (movers::names(names)?, BTreeSet::new());
+    hosts.retain(|host| seen.insert(host.clone()));
     Ok(HostMapping { tag: tag.to_owned(), hosts, choice: HostChoice::Any })
 }
 

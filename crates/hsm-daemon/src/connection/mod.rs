@@ -1,5 +1,6 @@
 //! The state of one peer connection: its socket, identity and pending output.
 
+mod parsing;
 mod task;
 
 use std::cell::{Cell, RefCell};

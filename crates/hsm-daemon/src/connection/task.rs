@@ -12,11 +12,11 @@ use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::message::{Message, Reply};
 use coordinatool_hsm_protocol::wire::decoder::{DecodeError, Found};
 use coordinatool_hsm_protocol::wire::outbox::Next;
-use coordinatool_hsm_protocol::wire::{Decoder, Limits, RequestError, next_known, parse_message_with};
+use coordinatool_hsm_protocol::wire::{Decoder, Limits, next_known};
 use coordinatool_http::access::Access;
-use coordinatool_system::rate_limited_log::RateLimitedLog;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::parsing::Parsing;
 use super::{Address, Connection, PeerIdentity};
 use crate::inputs::{BufferShare, Inputs};
 use crate::names::Names;
@@ -32,9 +32,6 @@ const TURNS_PER_YIELD: u32 = 8;
 
 /// Number of slices of a long reply to produce before yielding. This takes about 2 ms.
 const SLICES_PER_YIELD: u32 = 4;
-
-/// Maximum number of invalid requests in one message that are logged individually.
-const BAD_ITEMS_LOGGED: u64 = 10;
 
 /// After reading has stopped, the connection is closed if the peer accepts no output for this long.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,6 +101,7 @@ pub async fn serve(
         buffer_share: BufferShare::new(&inputs),
         inputs,
         may_have_message: false,
+        parsing: None,
         deferred_message: None,
         turns: 0,
         flush_deadline: None,
@@ -164,6 +162,8 @@ struct Task {
     inputs: Rc<Inputs>,
     /// The decoder may hold a complete message.
     may_have_message: bool,
+    /// The next message, which has left the decoder. `may_have_message` is true meanwhile.
+    parsing: Option<Parsing>,
     /// A message that must wait until the store has been recovered. Reading pauses until then.
     deferred_message: Option<Message>,
     /// Turns since this task last yielded.
@@ -202,6 +202,10 @@ impl Task {
             // A message is deferred while the store is being recovered.
             if let Some(message) = self.deferred_message.take_if(|message| self.shell.takes_now(message)) {
                 self.shell.handle(Event::Message { conn: self.connection.id, message });
+            } else if let Some(Parsing::Running(thread)) = &mut self.parsing {
+                let parsed =
+                    thread.await.map_err(|_| CloseCause::Closed("its message could not be parsed"))?;
+                self.parsing = Some(Parsing::Done(parsed));
             } else if self.may_read() && self.may_have_message {
                 self.handle_messages_and_yield().await;
             } else if self.shell.store_is_behind() && self.flush_deadline.is_none() && !self.shell.stopping()
@@ -419,7 +423,8 @@ impl Task {
         if self.connection.paused() {
             return None;
         }
-        let message = next_known(&mut self.decoder).or_else(|| self.parse_next_message())?;
+        let known = if self.parsing.is_none() { next_known(&mut self.decoder) } else { None };
+        let message = known.or_else(|| self.parse_next_message())?;
         self.first_message_deadline = None;
 
         if let Some(reply) = self.check_permission(&message) {
@@ -439,57 +444,44 @@ impl Task {
 
     /// Decodes the next message with the general parser. Invalid input stops reading.
     ///
-    /// Returns `None` for invalid input, and if no message is complete. In the second case, the buffer is
-    /// counted against the limit for all peers, which can disconnect this peer or others.
+    /// Returns `None` for invalid input, if no message is complete, and while another thread parses it.
     fn parse_next_message(&mut self) -> Option<Message> {
-        let label = &self.connection.label;
-        // A peer can send invalid input very often, so this log has a rate limit.
-        let log = &self.inputs.nonsense;
-        let object = match self.decoder.next_object() {
-            Ok(Some(object)) => object,
-            Ok(None) => {
-                self.may_have_message = false;
-                self.buffer_share.set(&self.connection, self.decoder.capacity());
-                return None;
-            }
-            Err(error) => {
-                let hint = if is_tls(&error) { "the peer is using TLS on the plain port: " } else { "" };
-                log.log(format_args!("Clients: {}: {hint}{error}; closing the connection", label.borrow()));
-                self.stop_reading();
+        let parsed = match self.parsing.take().or_else(|| self.start_parsing())? {
+            Parsing::Done(parsed) => parsed,
+            running @ Parsing::Running(_) => {
+                self.parsing = Some(running);
                 return None;
             }
         };
 
-        match parse_and_log_invalid_items(object, &label.borrow(), log) {
+        // A peer can send invalid input very often, so this log has a rate limit.
+        let (label, log) = (&self.connection.label, &self.inputs.nonsense);
+        match parsed.log_bad_items(&label.borrow(), log) {
             Ok(message) => return Some(message),
             Err(error) => log.log(format_args!("{}: {error}; closing the connection", label.borrow())),
         }
         self.stop_reading();
         None
     }
-}
 
-/// Parses a message. An invalid request in it is skipped, and does not make the message invalid.
-fn parse_and_log_invalid_items(
-    object: &[u8],
-    peer: &str,
-    log: &RateLimitedLog,
-) -> Result<Message, RequestError> {
-    let mut invalid_items = 0_u64;
-    let parsed = parse_message_with(object, |member, index, error| {
-        invalid_items += 1;
-        if invalid_items <= BAD_ITEMS_LOGGED {
-            log.log(format_args!(
-                "{peer}: Could not process invalid hai: skipping {member}[{index}]: {error}"
-            ));
+    /// If no message is complete, the buffer is counted against the limit for all peers, which can disconnect this
+    /// peer or others.
+    fn start_parsing(&mut self) -> Option<Parsing> {
+        match self.decoder.next_object() {
+            Ok(Some(object)) => return Some(Parsing::start(object)),
+            Ok(None) => {
+                self.may_have_message = false;
+                self.buffer_share.set(&self.connection, self.decoder.capacity());
+            }
+            Err(error) => {
+                let (label, log) = (&self.connection.label, &self.inputs.nonsense);
+                let hint = if is_tls(&error) { "the peer is using TLS on the plain port: " } else { "" };
+                log.log(format_args!("Clients: {}: {hint}{error}; closing the connection", label.borrow()));
+                self.stop_reading();
+            }
         }
-    });
-
-    if invalid_items > BAD_ITEMS_LOGGED {
-        let more = invalid_items - BAD_ITEMS_LOGGED;
-        log.log(format_args!("{peer}: skipped {more} more invalid hai (HSM requests) in the same message"));
+        None
     }
-    parsed
 }
 
 /// Returns whether the undecodable input starts with a TLS handshake record (RFC 8446, section 5.1).
