@@ -40,7 +40,7 @@ pub enum Released {
 
 /// Whether an effect must wait for the disk. Connection handling, heartbeat acknowledgements and read-only
 /// operations bypass a slow disk. If they waited, agents would assume that they have lost the manager, and
-/// the engine would assume that hosts or operations hang.
+/// the engine would assume that hosts, operations or fence devices hang.
 enum EffectClass {
     /// Opens or closes a connection, or is part of its handshake. Such an effect waits only for the records
     /// for which [`must_precede_registration`] returns true.
@@ -62,6 +62,7 @@ impl EffectClass {
                 ToAgent::Order(_) if !effect.changes_a_host() => Self::Harmless,
                 _ => Self::NeedsRecords,
             },
+            Effect::CallDevice { .. } if !effect.changes_a_host() => Self::Harmless,
             _ => Self::NeedsRecords,
         }
     }
@@ -237,6 +238,17 @@ mod tests {
             operation: protocol::Operation { resource, action: Action::Stop, timeout_ms: None },
         };
         Effect::Send { link: LinkId(link), message: ToAgent::Order(request) }
+    }
+
+    #[test]
+    fn a_slow_disk_does_not_make_the_check_of_a_fence_device_fail() {
+        let mut check = call(1, 60);
+        if let Effect::CallDevice { action, .. } = &mut check {
+            *action = DeviceAction::Status;
+        }
+        let (mut gate, now) = (CommitGate::default(), Now { mono: Mono(0), wall: Default::default() });
+        gate.begin(now);
+        assert_eq!(gate.submit(now, vec![call(2, 60), check.clone()]), [check]);
     }
 
     #[test]

@@ -65,7 +65,7 @@ impl Context {
     /// Returns the error for a request that had no effect because no leader is available. `Retry-After` marks
     /// the condition as temporary.
     fn retry_later(&self, why: &str) -> Response {
-        let advice = "if this persists, check that the etcd members reach each other from the addresses of \
+        let advice = "if this persists, check that most etcd members run and reach each other from the addresses of \
             their host names, or run `ctool ha etcd detach` to let this manager continue without etcd";
         let takeover_obstacle = self.leadership.borrow().takeover_obstacle.clone();
         let text = takeover_obstacle.map_or_else(

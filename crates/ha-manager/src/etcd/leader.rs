@@ -26,9 +26,10 @@ pub(crate) struct EtcdStore {
     pub leader: Leader,
     pub standbys: Standbys,
     jobs: UnboundedSender<Job>,
-    warnings: Vec<EtcdWarning>,
-    /// The wall-clock time in nanoseconds at which the first of the warnings appeared.
-    warnings_since: i64,
+    /// Each with the wall-clock time in nanoseconds at which it appeared.
+    warnings: Vec<(EtcdWarning, i64)>,
+    /// The time of the last health check that found a standby, or else of the first.
+    alone_since: i64,
 }
 
 impl EtcdStore {
@@ -52,7 +53,7 @@ impl EtcdStore {
 
         let standbys = Standbys::start(&leader, client.with_new_connection(), reports.clone());
         tokio::task::spawn_local(run_jobs(received, client, copy, reports));
-        Self { leader, standbys, jobs, warnings: Vec::new(), warnings_since: 0 }
+        Self { leader, standbys, jobs, warnings: Vec::new(), alone_since: 0 }
     }
 
     /// Sends the next request to etcd if one is due. Returns the time at which to call this again.
@@ -79,11 +80,10 @@ impl EtcdStore {
 
     /// Handles [`Report::EtcdWarnings`].
     pub(crate) fn set_warnings(&mut self, now: Now, warnings: Vec<EtcdWarning>) {
-        let was_healthy = self.warnings.is_empty() && !self.is_alone();
-        if was_healthy || self.warnings_since == 0 {
-            self.warnings_since = now.wall.0;
+        if !self.is_alone() || self.alone_since == 0 {
+            self.alone_since = now.wall.0;
         }
-        self.warnings = warnings;
+        self.warnings = with_start_times(warnings, &self.warnings, now.wall.0);
     }
 
     /// Returns true if this manager reaches no agent, and a standby would do better.
@@ -107,19 +107,23 @@ impl EtcdStore {
     pub(crate) fn add_to(&self, status: &mut DetailedStatus) {
         status.managers = self.leader.managers();
 
-        let since = self.warnings_since;
-        for warning in &self.warnings {
+        for (warning, since) in &self.warnings {
             let alert = DetailedAlert::new(
                 AlertKind::EtcdWarning,
                 DetailedAlert::CLUSTER,
                 warning.to_string(),
-                since,
+                *since,
             );
             status.alerts.push(alert.with_detail(&warning.identity()));
         }
         if self.is_alone() {
             let text = "no standby manager is available to take over";
-            status.alerts.push(DetailedAlert::new(AlertKind::NoStandby, DetailedAlert::CLUSTER, text, since));
+            status.alerts.push(DetailedAlert::new(
+                AlertKind::NoStandby,
+                DetailedAlert::CLUSTER,
+                text,
+                self.alone_since,
+            ));
         }
     }
 }
@@ -142,5 +146,34 @@ async fn run_jobs(
             },
         };
         let _ = reports.send(report);
+    }
+}
+
+/// A warning that is already `known` keeps its time.
+fn with_start_times(
+    warnings: Vec<EtcdWarning>,
+    known: &[(EtcdWarning, i64)],
+    now: i64,
+) -> Vec<(EtcdWarning, i64)> {
+    let with_time = |warning: EtcdWarning| {
+        let earlier = known.iter().find(|(known, _)| known.identity() == warning.identity());
+        (warning, earlier.map_or(now, |(_, since)| *since))
+    };
+    warnings.into_iter().map(with_time).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_warning_has_its_own_age() {
+        let down = |member: &str, cause: &str| EtcdWarning::Unreachable {
+            member: member.into(),
+            cause: cause.into(),
+        };
+        let known = [(down("a", "timeout"), 1)];
+        let warnings = with_start_times(vec![down("a", "refused"), down("b", "refused")], &known, 2);
+        assert_eq!(warnings, [(down("a", "refused"), 1), (down("b", "refused"), 2)]);
     }
 }

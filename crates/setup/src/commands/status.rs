@@ -68,7 +68,7 @@ pub(super) async fn run(access: &SiteAccess) -> Result {
     }
     if rollout.reports.iter().any(|(_, report)| report.differs_from_site_file()) {
         return Err(
-            "some hosts differ from the site file; `ctool setup apply` shows and makes the changes".into()
+            "some hosts are not in the state that the site file describes; `ctool setup apply` shows and makes the changes".into()
         );
     }
     if is_replacing || !problems.is_empty() { Err("the site needs attention".into()) } else { Ok(()) }

@@ -163,6 +163,7 @@ impl Engine {
         let result = format!("the manager restarted during the attempt; power state afterwards: {outcome}");
         let open: Vec<_> =
             self.state.fence_attempts(host).iter().filter(|attempt| attempt.is_open()).cloned().collect();
+        let had_fencing = open.iter().any(|attempt| call_of(attempt) == EarlierCall::PowerOff);
         for attempt in open {
             let was_fencing = attempt.is(FenceAction::Off);
             if was_fencing && !is_off {
@@ -178,7 +179,11 @@ impl Engine {
 
         self.recover_power_on(host);
 
-        let kind = if is_off { EventKind::Fence } else { EventKind::FenceFailed };
+        let kind = match (is_off, had_fencing) {
+            (true, _) => EventKind::Fence,
+            (false, true) => EventKind::FenceFailed,
+            (false, false) => EventKind::PowerOn,
+        };
         let comment = format!(
             "a previous manager process began a power change, which has timed out; power state: {outcome}"
         );

@@ -25,7 +25,7 @@ impl Engine {
     /// Begins the unfencing of a connected host, if it needs one and no retry delay is running.
     pub(super) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
         let view = self.view();
-        let is_busy = self.fencing.runs().get(host).is_some_and(|run| !run.awaits_earlier_unfencing());
+        let is_busy = self.fencing.runs().get(host).is_some_and(|run| !run.awaits_harmless_call());
         if !view.may_act() || is_busy || !view.awaits_unfencing(host) {
             return;
         }
@@ -55,7 +55,7 @@ impl Engine {
         // is already running for another host, wait for the answer. `unfencing_finished` then calls this
         // function again.
         if self.fencing.try_reserve_first_calls(&devices) {
-            // Two unfencings do not conflict. The wait for an earlier one continues after this one.
+            // An earlier unfencing or power-on does not conflict with this. The wait for it continues afterwards.
             self.fencing.end_run(host);
             self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Unfence, PowerReason::HostJoins));
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_api::reasons::WaitReason;
 use coordinatool_ha_api::status::{AlertKind, HostState};
-use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 
 use super::harness::{Harness, pair};
@@ -149,4 +149,27 @@ fn an_interrupted_unfencing_delays_only_a_fencing() {
     let (mut harness, host) = restart_during_the_first_unfencing(&DeviceAnswer::Done);
     let denied = harness.submit(Command::Fence { host, force: true }).unwrap_err();
     assert!(denied.message.contains("in progress"), "{denied}");
+}
+
+#[test]
+fn an_interrupted_power_on_delays_no_start() {
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+    harness.hold.insert(DeviceAction::On);
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
+    harness.until("the device is called", |harness| !harness.held.is_empty());
+
+    let state = harness.engine.state().clone();
+    harness.hold.clear();
+    harness.held.clear();
+    harness.crash("h0");
+    harness.boot("h0");
+    harness.boot("h1");
+    harness.restart(state, LostState::No);
+    harness.run(Duration::from_secs(10));
+    assert!(harness.is_on("pool0", "h0"), "{:?}", harness.log);
+    assert!(harness.is_on("pool1", "h0") || harness.is_on("pool1", "h1"), "{:?}", harness.waits("pool1"));
+    assert!(harness.status().alerts.is_empty(), "{:?}", harness.status().alerts);
 }

@@ -222,6 +222,11 @@ impl PowerRun {
         matches!(self.kind(), PowerKind::Fence { .. } | PowerKind::AwaitEarlierAttempt(EarlierCall::PowerOff))
     }
 
+    /// Returns true if the run waits for an earlier manager's call that cannot harm a running host.
+    pub(crate) fn awaits_harmless_call(&self) -> bool {
+        matches!(self.kind(), PowerKind::AwaitEarlierAttempt(EarlierCall::Unfence | EarlierCall::PowerOn))
+    }
+
     pub(crate) fn awaits_earlier_unfencing(&self) -> bool {
         self.kind() == PowerKind::AwaitEarlierAttempt(EarlierCall::Unfence)
     }
