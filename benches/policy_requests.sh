@@ -18,6 +18,7 @@ files=$((${#mdts[@]} * directories * 11))
 name=requests-$$
 work=$(mktemp -d)
 engine=
+changelog_user=cl1
 export COORDINATOOL_POLICY=$work/policy.yaml
 
 clean_up() {
@@ -83,7 +84,7 @@ wait_for() { # FILTER
 }
 
 start_engine() { # LINE...
-	printf '%s\n' "mount: $mount" "changelog_user: cl1" "state_dir: $work/index" "journal_dir: $work/index" \
+	printf '%s\n' "mount: $mount" "changelog_user: $changelog_user" "state_dir: $work/index" "journal_dir: $work/index" \
 		"api_socket: $work/policy.sock" "$@" >"$COORDINATOOL_POLICY"
 	coordinatool-policy 2>>"$work/engine.log" &
 	engine=$!
@@ -108,7 +109,9 @@ scan_again() {
 	wait_for '.index.completed_scan.number >= 2'
 }
 
+# Without changelogs, the start of the engine needs almost no requests.
 measure_scans() {
+	local changelog_user=none
 	create_tree scan
 	measure "lfs find" "$files" lfs find "$mount/$name/scan" -type f -atime +30
 
