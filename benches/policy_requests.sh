@@ -38,7 +38,6 @@ create_tree() { # TREE
 		for ((number = 0; number < directories; number++)); do
 			mkdir "$top/$number"
 			echo data | tee "$top/$number"/{1..11} >/dev/null
-			touch -d '40 days ago' "$top/$number"/*
 		done
 	done
 	sync
@@ -113,7 +112,7 @@ scan_again() {
 measure_scans() {
 	local changelog_user=none
 	create_tree scan
-	measure "lfs find" "$files" lfs find "$mount/$name/scan" -type f -atime +30
+	measure "lfs find" "$files" lfs find "$mount/$name/scan" -type f -atime -1
 
 	# A scan trusts the ctime of a file only after ten minutes.
 	sleep 600
@@ -131,8 +130,9 @@ run_rule() { ctool policy run "$name" --wait; }
 
 measure_purge() { # QUARANTINE
 	create_tree purge
-	start_with_new_index "rules: [{name: $name, action: purge, when: 'path under \"$name\"', age: 30d, ignore_ctime: true,
+	start_with_new_index "rules: [{name: $name, action: purge, when: 'path under \"$name\"', age: 60s,
         every: 1d, notice: 60s, ${1:+quarantine: $1,} limits: {max_share: 100%}}]"
+	sleep 60
 	ctool policy enable "$name" &>/dev/null
 	measure "listing" "$files" run_rule
 	sleep 62
@@ -147,7 +147,7 @@ measure_purge() { # QUARANTINE
 }
 
 find_and_remove() {
-	lfs find "$mount/$name/lfs" -type f -atime +30 -print0 | xargs -0 lfs path2fid | cut -d' ' -f2 | xargs lfs rmfid "$mount"
+	lfs find "$mount/$name/lfs" -type f -atime -1 -print0 | xargs -0 lfs path2fid | cut -d' ' -f2 | xargs lfs rmfid "$mount"
 }
 
 printf '%-44s %7s %7s %8s %8s\n' "requests per file, of $files files" all client MDT0000 files/s

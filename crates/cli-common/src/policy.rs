@@ -140,6 +140,7 @@ pub enum PolicyCommand {
     /// Delete the files in a purge rule's quarantine now, to free their space
     ///
     /// The files cannot be undeleted afterwards. As at the end of a quarantine, used and protected files return.
+    /// This includes the files of rules that no longer exist.
     EmptyQuarantine(EmptyQuarantineOptions),
 
     /// Convert the HSM policies of robinhood 3, and print a policy file

@@ -10,7 +10,7 @@ use harness::policy::Engine;
 use super::super::{start_hsm, tiers};
 use super::{
     RULE, batches, create_old, existing, json_lines, listed, logged, make_old, policy, run_until_gone,
-    start_and_publish,
+    spawn_with_clock_ahead, start_and_publish,
 };
 
 /// Repeats `ctool undelete` until the engine has recorded the deletion.
@@ -83,6 +83,39 @@ fn undelete_can_select_only_the_purged_files_and_shows_when_they_go() {
 
     json_lines(&engine, &["undelete", "--purged", directory]);
     assert_eq!(existing(&bed, &["a/purged", "a/deleted"]), ["a/purged"]);
+}
+
+#[test]
+fn directories_that_have_swapped_their_names_get_their_own_files_back() {
+    let bed = Testbed::start("quarantine-swapped");
+    create_old(&bed, &["a/x/f", "a/y/f"]);
+    let path = |name: &str| bed.mount(0).join("a").join(name);
+    let engine = start_and_publish(&bed, &policy("quarantine: 7d"));
+    run_until_gone(&bed, &engine, "a/x/f");
+    for (old, new) in [("x", "t"), ("y", "x"), ("t", "y")] {
+        fs::rename(path(old), path(new)).unwrap();
+    }
+
+    for name in ["a/x/f", "a/y/f"] {
+        undelete(&bed, &engine, name);
+    }
+    assert_eq!(["x/f", "y/f"].map(|name| fs::read_to_string(path(name)).unwrap()), ["a/y/f", "a/x/f"]);
+    let listing = engine.ctool(&["undelete", "--list", path("").to_str().unwrap()]);
+    assert_eq!(listing.status.code(), Some(3), "{listing:?}");
+}
+
+#[test]
+fn a_blocked_rule_refuses_to_empty_its_quarantine() {
+    let bed = Testbed::start("quarantine-blocked");
+    create_old(&bed, &["old"]);
+    let mut engine = start_and_publish(&bed, &policy("quarantine: 7d"));
+    run_until_gone(&bed, &engine, "old");
+    engine.stop();
+    spawn_with_clock_ahead(&mut engine, "+1h");
+    bed.wait("the rule is blocked", || !engine.rule(RULE)["blocked"].is_null());
+
+    assert_eq!(engine.ctool(&["policy", "empty-quarantine", RULE, "--yes"]).status.code(), Some(1));
+    assert_eq!(batches(&bed), 1);
 }
 
 #[test]

@@ -19,6 +19,7 @@ use super::last_path::{Changelogs, Directories, LastPath, Resolution, Resolver};
 use super::{Indexer, Ports};
 use crate::deleted::{Accuracy, CopyState, Deleted, Evidence, other_name_key};
 use crate::documents::Cursors;
+use crate::file::{Link, Row};
 use crate::ports::{BatchId, Change, FormerName, NameLoss, Queue, Result, Transaction};
 use crate::{Fid, undelete};
 
@@ -316,7 +317,7 @@ impl Indexer {
         &self,
         fid: Fid,
         record: Option<&Deleted>,
-        hard_links: Vec<(&FormerName, LastPath)>,
+        mut hard_links: Vec<(&FormerName, LastPath)>,
         pass: &SecondPass<'_>,
         transaction: &mut Transaction,
     ) -> Result<()> {
@@ -329,7 +330,12 @@ impl Indexer {
         let file = match record {
             Some(record) => record.clone(),
             None => match pass.ports.index.row(fid)? {
-                Some(row) => Deleted { attributes: row.entry.attributes, ..Deleted::default() },
+                Some(Row { entry, .. }) => {
+                    // A file that has returned from the quarantine has its lost name again.
+                    let present = Link { parent: entry.parent, name: entry.name };
+                    hard_links.retain(|(unlink, _)| unlink.lost.link != present);
+                    Deleted { attributes: entry.attributes, ..Deleted::default() }
+                }
                 None => Deleted { accuracy: Accuracy::NeverRead, ..Deleted::default() },
             },
         };

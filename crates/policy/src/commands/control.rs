@@ -63,7 +63,8 @@ pub(super) fn empty_quarantine(
     if !yes {
         let status = Engine::new(&rule.engine)?.active_status()?;
         let purge = find_rule(&status, &rule.rule)?.state.purge.as_ref();
-        let files = amount(purge.map(|purge| purge.quarantined).unwrap_or_default());
+        let counted = amount(purge.map(|purge| purge.quarantined).unwrap_or_default());
+        let files = format!("all files in the quarantine ({counted} at the last count)");
         if !is_interactive() {
             return Err(
                 Exit::Usage.because(format!("this would delete {files} for good; confirm with --yes"))

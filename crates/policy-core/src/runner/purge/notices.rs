@@ -8,7 +8,7 @@ use coordinatool_policy_api::file::Amount;
 use super::{PurgeContext, RunKind};
 use crate::condition::{FileView, Truth};
 use crate::decision::Verdict;
-use crate::file::Row;
+use crate::file::{Attributes, Row};
 use crate::paths::Paths;
 use crate::ports::{Examined, Lookup, Place, Result, TimeSource};
 use crate::purge::Notice;
@@ -112,9 +112,14 @@ impl Addition {
         self.note_matched_exemptions(run)?;
 
         // Reads leave no changelog record, so the index also nominates files that are in daily use. The OSTs are
-        // queried only before the purge, because that triples the requests.
+        // normally queried only before the purge, because that triples the requests.
         let fids = self.nominated_files_without_notice(run)?;
-        for (fid, lookup) in fids.iter().zip(run.examine_with(&fids, TimeSource::Mdt)?) {
+        let (backdated, others): (Vec<_>, Vec<_>) =
+            fids.into_iter().partition(|fid| self.may_be_backdated(*fid, run));
+        let mut lookups = run.examine_with(&backdated, TimeSource::MdtAndOsts)?;
+        lookups.extend(run.examine_with(&others, TimeSource::Mdt)?);
+
+        for (fid, lookup) in backdated.iter().chain(&others).zip(lookups) {
             match lookup {
                 Ok(Lookup::Found(file)) => self.add_if_old(&file, run),
                 Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal) => run.results.read_again(*fid),
@@ -198,11 +203,20 @@ impl Addition {
         run.results.transaction.put_notices.push(notice);
     }
 
+    fn indexed(&self, fid: Fid) -> Option<&Attributes> {
+        let position = self.page.binary_search_by_key(&fid, |row| row.entry.fid).ok()?;
+        Some(&self.page[position].entry.attributes)
+    }
+
+    /// A client never lowers a cached atime (`ll_update_inode`). So after `tar` has set the times of a file back, the
+    /// check before the purge can see a later time than the MDT has, and the file would be listed again and again.
+    fn may_be_backdated(&self, fid: Fid, run: &PurgeContext<'_, '_>) -> bool {
+        let age = run.purge.age.unwrap_or_default();
+        self.indexed(fid).is_some_and(|file| file.ctime.plus(age) > run.context.decider.now)
+    }
+
     fn is_row_outdated(&self, file: &Examined) -> bool {
-        let Ok(position) = self.page.binary_search_by_key(&file.details.fid, |row| row.entry.fid) else {
-            return true;
-        };
-        let indexed = &self.page[position].entry.attributes;
+        let Some(indexed) = self.indexed(file.details.fid) else { return true };
         let current = &file.details.attributes;
         (indexed.uid, indexed.last_access(), indexed.ctime)
             != (current.uid, current.last_access(), current.ctime)

@@ -121,7 +121,8 @@ fn records_below<'a>(site: &'a Site, top: &'a [u8], options: &UndeleteOptions) -
         requester.check_may_reach(site, top)?;
     }
 
-    let records = renamed::merge(Box::new(site.deleted_below(top)), renamed::records_moved_to(site, top)?);
+    let records =
+        renamed::merge(site, Box::new(site.deleted_below(top)), renamed::records_moved_to(site, top)?)?;
     let records = records.filter(|file| !file.as_ref().is_ok_and(is_temporary_file_of_undelete));
     let records = visible_records(site, top, Box::new(records))?;
     if !options.purged {

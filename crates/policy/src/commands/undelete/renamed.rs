@@ -87,14 +87,44 @@ fn subdirectories(site: &Site, directory: Fid) -> Result<Vec<(Fid, Vec<u8>)>> {
 }
 
 /// Both inputs and the result are sorted by path.
-pub(super) fn merge<'a>(records: Records<'a>, moved: Vec<Deleted>) -> Records<'a> {
+///
+/// Two directories can have had the same name. If both have lost a file of the same name, the path stands for the file
+/// of its present directory. But the recorded path stays valid for a file whose directory is gone, because no other path
+/// leads to it.
+pub(super) fn merge<'a>(
+    site: &'a Site,
+    records: Records<'a>,
+    mut moved: Vec<Deleted>,
+) -> Result<Records<'a>> {
+    let mut displaced = BTreeSet::new();
+    let mut shadowed_paths = BTreeSet::new();
+    for file in &moved {
+        let Some(path) = &file.path else { continue };
+        for other in site.deleted_below(path) {
+            let other = other?;
+            if other.path != file.path {
+                break;
+            }
+            if other.parent == file.parent {
+                continue;
+            }
+            if site.index.rows(&[other.parent])?.iter().any(Option::is_some) {
+                displaced.insert(other.fid);
+            } else {
+                shadowed_paths.insert(path.clone());
+            }
+        }
+    }
+    moved.retain(|file| !file.path.as_ref().is_some_and(|path| shadowed_paths.contains(path)));
+
+    let records = records.filter(move |file| !file.as_ref().is_ok_and(|file| displaced.contains(&file.fid)));
     let (mut records, mut moved) = (records.peekable(), moved.into_iter().peekable());
-    Box::new(std::iter::from_fn(move || {
+    Ok(Box::new(std::iter::from_fn(move || {
         let comes_first = |file: &Deleted| match records.peek() {
             Some(Ok(record)) => file.path < record.path,
             Some(Err(_)) => false,
             None => true,
         };
         moved.next_if(comes_first).map(Ok).or_else(|| records.next())
-    }))
+    })))
 }

@@ -3,9 +3,10 @@
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::config::suggest::did_you_mean;
 use coordinatool_http::envelope::Problem;
-use coordinatool_policy_api::rule::Mode;
-use coordinatool_policy_core::documents::Controls;
+use coordinatool_policy_api::rule::{Blocked, Mode, RuleState};
+use coordinatool_policy_core::documents::{self, Controls};
 use coordinatool_policy_core::policy::{Policy, Rule};
+use coordinatool_policy_core::ports::{self, Index};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -63,9 +64,20 @@ enum Conflict<'a> {
         "cannot empty the quarantine of {rule}: only a purge rule that is enabled and not paused can do that"
     )]
     NoActivePurge { rule: &'a str },
+    #[error("cannot empty the quarantine of {rule} now: {cause}")]
+    PurgeIsBlocked { rule: &'a str, cause: Blocked },
 }
 
 impl Command {
+    /// A blocked rule would drop the request to empty its quarantine.
+    pub(super) fn refusal_by_blocked_rule(&self, index: &dyn Index) -> ports::Result<Option<Problem>> {
+        let Self::Rule(rule, RuleCommand::EmptyQuarantine) = self else { return Ok(None) };
+        let state: RuleState = documents::load(index, &RuleState::key(rule))?;
+        Ok(state
+            .blocked
+            .map(|cause| Problem::new(ErrorKind::Conflict, Conflict::PurgeIsBlocked { rule, cause })))
+    }
+
     pub(super) fn apply(self, policy: &Policy, controls: &mut Controls) -> Result<Reply, Problem> {
         match self {
             Self::Pause => {
@@ -122,7 +134,7 @@ impl RuleCommand {
             Self::EmptyQuarantine => {
                 *controls.emptying_requests.entry(name.clone()).or_default() += 1;
                 Reply::new(format!(
-                    "Requested that {name} deletes its quarantined files. `ctool policy status` shows what remains."
+                    "The rule {name} is emptying the quarantine. `ctool policy status` shows what remains."
                 ))
             }
         })

@@ -158,6 +158,10 @@ async fn rule_command(
 async fn execute((State(engine), ConnectInfo(caller)): Operator, command: Command) -> ApiResult {
     let config = engine.config();
     let store = move |term: &Term| {
+        if let Some(refusal) = command.refusal_by_blocked_rule(&term.index)? {
+            return Ok(Err(refusal));
+        }
+
         let mut controls = documents::load(&term.index, Controls::KEY)?;
         let result = command.apply(&config.policy, &mut controls);
         if let Ok(reply) = &result {

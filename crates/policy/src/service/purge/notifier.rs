@@ -127,13 +127,16 @@ impl<'a> Notifier<'a> {
         let mount = config.login_mount.display();
         let files = count(new.files, "file");
         let date = local_time(due);
+        let ignores_reads =
+            config.policy.purge_rules().any(|(rule, purge)| rule.name == self.rule && purge.ignore_atime);
+        let used = if ignores_reads { "changed" } else { "used" };
 
         Letter {
             subject: format!("[{}] {files} of yours can be deleted from {date}", lustre.fsname()),
             body: format!(
-                "The purge of {mount} has found {files} of yours ({}) that you have not used for a long \
+                "The purge of {mount} has found {files} of yours ({}) that you have not {used} for a long \
                  time.\n\
-                 They can be deleted from {date}. Copy the files that you need to another place.\n\n\
+                 The deletion can begin on {date}. Copy the files that you need to another place.\n\n\
                  Your list now has {} ({}). To read it, run:\n\n    cat {}\n",
                 size(new.bytes),
                 count(listed.files, "file"),
