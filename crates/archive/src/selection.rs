@@ -407,3 +407,31 @@ pub(crate) fn conflict(copy: &CopyInfo) -> Error {
     );
     Error::other(Errno::NOTUNIQ, message)
 }
+
+#[cfg(test)]
+mod tests {
+    use lustreapi_sys::Fid;
+
+    use super::*;
+    use crate::{Generation, Readiness};
+
+    #[test]
+    fn only_a_copy_of_another_tool_outdates_the_reference_by_its_mtime() {
+        let reference = Version { generation: Generation(1), size: 0, checksum: Checksum(0), mtime: 100 };
+        let expected = Expected { mtime: Some(200), reference: Some(reference), ..Expected::default() };
+        let copy = |has_mover_mtime_mark| CopyInfo {
+            fid: Fid::default(),
+            location: String::new(),
+            attributes: Attributes { mtime: 200, ..Attributes::default() },
+            version: None,
+            data_version: None,
+            mtime_was_reset: false,
+            has_mover_mtime_mark,
+            copied_reference: None,
+            readiness: Readiness::Online,
+        };
+
+        assert!(is_newer_than_reference(&copy(false), &expected));
+        assert!(!is_newer_than_reference(&copy(true), &expected));
+    }
+}

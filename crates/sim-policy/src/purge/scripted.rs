@@ -189,11 +189,15 @@ fn a_file_that_is_undeleted_after_a_crash_gets_a_new_notice() {
     let world = World::scripted(QUIET_SITE, &[RULE]);
     let fid = world.site().add_file();
 
-    // The engine crashes before it commits the step that has purged the file.
-    world.before_calls(|site, _, _| {
+    // The engine crashes before it commits the step that has purged the file. The next one would continue the run at
+    // once, so the first call of its runs fails for now.
+    world.before_calls(|site, _, call| {
         if site.has_quarantined_batch() && site.claimant.number == 1 {
             site.processes.clear();
             return Err(Error::Index("the process has died".to_owned()));
+        }
+        if site.has_quarantined_batch() && call == "discard_drafts" {
+            return Err(Error::Lustre("the MDT is busy".to_owned()));
         }
         Ok(())
     });
@@ -205,6 +209,7 @@ fn a_file_that_is_undeleted_after_a_crash_gets_a_new_notice() {
     world.undelete(&record, b"file");
     world.work(|role| !role.is_runner());
 
+    world.before_calls(|_, _, _| Ok(()));
     world.wait_minutes(6);
     assert!(world.site().namespace.inodes[&fid].has_link());
     world.settle().unwrap();
