@@ -2,7 +2,8 @@
 //! take seconds, in which the event loop would serve no other peer.
 
 use coordinatool_hsm_protocol::message::Message;
-use coordinatool_hsm_protocol::wire::{RequestError, parse_message_with};
+use coordinatool_hsm_protocol::wire::decoder::DecodeError;
+use coordinatool_hsm_protocol::wire::{Decoder, RequestError, parse_message_with};
 use coordinatool_system::rate_limited_log::RateLimitedLog;
 use tokio::task::JoinHandle;
 
@@ -18,12 +19,16 @@ pub(super) enum Parsing {
 }
 
 impl Parsing {
-    pub(super) fn start(object: &[u8]) -> Self {
-        if object.len() <= MAX_INLINE_BYTES {
-            return Self::Done(ParsedMessage::of(object));
+    /// Returns `None` if the decoder has no complete message.
+    pub(super) fn start(decoder: &mut Decoder) -> Result<Option<Self>, DecodeError> {
+        let Some(object) = decoder.next_object()? else { return Ok(None) };
+        let length = object.len();
+        if length <= MAX_INLINE_BYTES {
+            return Ok(Some(Self::Done(ParsedMessage::of(object))));
         }
-        let object = object.to_vec();
-        Self::Running(tokio::task::spawn_blocking(move || ParsedMessage::of(&object)))
+
+        let object = decoder.take_last_object(length);
+        Ok(Some(Self::Running(tokio::task::spawn_blocking(move || ParsedMessage::of(&object)))))
     }
 }
 
@@ -62,14 +67,22 @@ impl ParsedMessage {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_hsm_protocol::wire::Limits;
+
     use super::*;
 
     #[tokio::test]
     async fn only_a_long_message_leaves_the_event_loop() {
         let queue = |items| format!(r#"{{"command":"queue","hsm_action_items":[{}1]}}"#, "1,".repeat(items));
-        assert!(matches!(Parsing::start(queue(1000).as_bytes()), Parsing::Done(_)));
+        let mut decoder = Decoder::new(Limits::default());
+        decoder.push([queue(1000), queue(100_000), queue(1)].join("\n").as_bytes());
+        let mut next = || Parsing::start(&mut decoder).unwrap();
 
-        let Parsing::Running(thread) = Parsing::start(queue(100_000).as_bytes()) else { panic!("not moved") };
+        assert!(matches!(next(), Some(Parsing::Done(ParsedMessage { bad_items: 1001, .. }))));
+        let Some(Parsing::Running(thread)) = next() else { panic!("the long message was parsed inline") };
+        assert!(matches!(next(), Some(Parsing::Done(ParsedMessage { bad_items: 2, .. }))));
+        assert!(next().is_none());
+
         let parsed = thread.await.unwrap();
         assert!(matches!(parsed.result, Ok(Message::Queue(_))));
         assert_eq!((parsed.bad_items, parsed.first_bad_items.len()), (100_001, BAD_ITEMS_LOGGED));

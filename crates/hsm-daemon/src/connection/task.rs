@@ -467,8 +467,8 @@ impl Task {
     /// If no message is complete, the buffer is counted against the limit for all peers, which can disconnect this
     /// peer or others.
     fn start_parsing(&mut self) -> Option<Parsing> {
-        match self.decoder.next_object() {
-            Ok(Some(object)) => return Some(Parsing::start(object)),
+        match Parsing::start(&mut self.decoder) {
+            Ok(Some(parsing)) => return Some(parsing),
             Ok(None) => {
                 self.may_have_message = false;
                 self.buffer_share.set(&self.connection, self.decoder.capacity());

@@ -410,6 +410,19 @@ impl Decoder {
         Ok(self.expected_closers.is_empty())
     }
 
+    /// Hands over the object that [`Self::next_object`] has just returned, and that has this length. It needs no
+    /// memory for a copy.
+    pub fn take_last_object(&mut self, length: usize) -> Vec<u8> {
+        let rest = self.buffer.split_off(self.consumed);
+        let mut object = std::mem::replace(&mut self.buffer, rest);
+        object.drain(..self.consumed.saturating_sub(length));
+
+        self.dropped += self.consumed as u64;
+        self.scanned -= self.consumed;
+        self.consumed = 0;
+        object
+    }
+
     /// Removes consumed bytes from the buffer. It waits until they are at least half of the buffer, so the
     /// amortized cost per byte is constant.
     fn compact(&mut self) {
