@@ -292,7 +292,6 @@ impl Engine {
             (PowerKind::Unfence, _) => {
                 self.fencing.clear_unfencing_queries();
                 self.end_attempt(now, host, &run, Err(&outcome.to_string()));
-                self.wait_for_earlier_attempts(now, host);
             }
         }
 

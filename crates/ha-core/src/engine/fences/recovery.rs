@@ -18,7 +18,7 @@ use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{
     AttemptProcedure, CallOrigin, EarlierCall, MAX_SWITCH_DELAY, OffCall, PowerAttempt, PowerKind,
-    PowerOutcome, PowerReason, PowerRequest, PowerRun, RunActivity,
+    PowerOutcome, PowerReason, PowerRequest, RunActivity,
 };
 use crate::engine::parts::hosts::{OffEvidence, OffProof};
 use crate::engine::timers::Timer;
@@ -103,7 +103,7 @@ impl Engine {
     /// Blocks all power changes of a host until its open attempts have expired. A fence agent of the previous
     /// manager process may still be running, and could undo any change that is made before that time. The host
     /// must have no power run.
-    pub(super) fn wait_for_earlier_attempts(&mut self, now: Now, host: &HostId) {
+    fn wait_for_earlier_attempts(&mut self, now: Now, host: &HostId) {
         let attempts = self.state.fence_attempts(host).iter();
         let open = attempts.filter(|attempt| attempt.is_open() && !attempt.is(FenceAction::Confirm));
         let until = open.clone().map(|attempt| attempt.until).max();
@@ -122,31 +122,6 @@ impl Engine {
         let attempt = PowerAttempt { procedure, intent: None };
         self.timers.set(Timer::Power(host.clone()), expires_at);
         self.fencing.begin_run(host.clone(), request, attempt, RunActivity::PausedUntil(expires_at));
-    }
-
-    /// Ends the wait for the earlier unfencing of each host whose fence agents have turned out to need none. Such
-    /// an unfencing has only read their metadata, so it cannot undo a fencing.
-    pub(super) fn dismiss_earlier_unfencings(&mut self, now: Now) {
-        let view = self.view();
-        let is_harmless = |(host, run): &(&HostId, &PowerRun)| {
-            run.awaits_earlier_unfencing()
-                && self.fencing.devices_to_unfence(view.configured_fence_levels(host)).is_empty()
-        };
-        let hosts: Vec<HostId> =
-            self.fencing.runs().iter().filter(is_harmless).map(|(host, _)| host.clone()).collect();
-
-        for host in hosts {
-            self.fencing.end_run(&host);
-            let attempts = self.state.fence_attempts(&host).iter();
-            let open = attempts.filter(|attempt| attempt.is_open() && attempt.is(FenceAction::Unfence));
-            for id in open.map(|attempt| attempt.id).collect::<Vec<_>>() {
-                self.record_result(now, &host, id, Ok("not needed"));
-            }
-
-            self.assess_host(now, &host);
-            self.groups.mark_groups_of_host(&host);
-            self.mark_groups_of_disconnected_hosts();
-        }
     }
 
     /// Completes the attempts of a previous manager process, after their calls have expired and the power

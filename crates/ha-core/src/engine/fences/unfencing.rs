@@ -51,12 +51,15 @@ impl Engine {
             return;
         }
 
+        // No device is called until the calls of an earlier manager have expired.
+        if self.fencing.runs().contains_key(host) {
+            return;
+        }
+
         // The first call of a fence agent shows whether that agent needs unfencing at all. If the first call
         // is already running for another host, wait for the answer. `unfencing_finished` then calls this
         // function again.
         if self.fencing.try_reserve_first_calls(&devices) {
-            // An earlier unfencing or power-on does not conflict with this. The wait for it continues afterwards.
-            self.fencing.end_run(host);
             self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Unfence, PowerReason::HostJoins));
         }
     }
@@ -80,8 +83,6 @@ impl Engine {
             self.record_event(now, kind, host.as_str(), None, failure);
         }
 
-        self.wait_for_earlier_attempts(now, host);
-        self.dismiss_earlier_unfencings(now);
         self.assess_host(now, host);
         self.groups.mark_groups_of_host(host);
         self.unfence_all(now);

@@ -139,14 +139,8 @@ fn restart_during_the_first_unfencing(answer: &DeviceAnswer) -> (Harness, HostId
 }
 
 #[test]
-fn an_interrupted_query_of_a_power_switch_delays_neither_a_start_nor_a_fencing() {
+fn an_interrupted_query_of_a_power_switch_delays_only_a_fencing() {
     let (mut harness, host) = restart_during_the_first_unfencing(&DeviceAnswer::Unsupported);
-    harness.submit(Command::Fence { host, force: true }).unwrap();
-}
-
-#[test]
-fn an_interrupted_unfencing_delays_only_a_fencing() {
-    let (mut harness, host) = restart_during_the_first_unfencing(&DeviceAnswer::Done);
     let denied = harness.submit(Command::Fence { host, force: true }).unwrap_err();
     assert!(denied.message.contains("in progress"), "{denied}");
 }

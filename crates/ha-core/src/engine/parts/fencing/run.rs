@@ -227,10 +227,6 @@ impl PowerRun {
         matches!(self.kind(), PowerKind::AwaitEarlierAttempt(EarlierCall::Unfence | EarlierCall::PowerOn))
     }
 
-    pub(crate) fn awaits_earlier_unfencing(&self) -> bool {
-        self.kind() == PowerKind::AwaitEarlierAttempt(EarlierCall::Unfence)
-    }
-
     /// Returns true if this is an automatic fencing that has failed and waits for its next attempt.
     pub(crate) fn awaits_retry(&self) -> bool {
         self.kind() == (PowerKind::Fence { automatic: true })
