@@ -178,10 +178,8 @@ impl Engine {
 
 /// An action that this version does not know counts as a power-off.
 fn call_of(attempt: &FenceAttempt) -> EarlierCall {
-    if attempt.is(FenceAction::Unfence) {
-        EarlierCall::Unfence
-    } else if attempt.is(FenceAction::On) {
-        EarlierCall::PowerOn
+    if attempt.is(FenceAction::Unfence) || attempt.is(FenceAction::On) {
+        EarlierCall::Harmless
     } else {
         EarlierCall::PowerOff
     }

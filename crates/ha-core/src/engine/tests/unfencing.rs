@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_api::reasons::WaitReason;
 use coordinatool_ha_api::status::{AlertKind, HostState};
 use coordinatool_ha_model::command::{Command, PowerCommand};
@@ -116,9 +115,8 @@ fn observe_mode_does_not_unfence() {
     assert_eq!(unfences(&harness, "h0"), 1);
 }
 
-/// Restarts the manager during the first call of the fence agent, and returns when both hosts run their groups.
-/// Also returns the host of that call.
-fn restart_during_the_first_unfencing(answer: &DeviceAnswer) -> (Harness, HostId) {
+#[test]
+fn an_interrupted_query_of_a_power_switch_delays_only_a_fencing() {
     let mut harness = Harness::new(pair());
     harness.hold.insert(DeviceAction::Unfence);
     harness.until("a host is being unfenced", |harness| !harness.held.is_empty());
@@ -129,18 +127,13 @@ fn restart_during_the_first_unfencing(answer: &DeviceAnswer) -> (Harness, HostId
     harness.hold.clear();
     harness.held.clear();
     for host in ["h0", "h1"] {
-        harness.unfencing.insert(host.into(), answer.clone());
+        harness.unfencing.insert(host.into(), DeviceAnswer::Unsupported);
     }
     harness.restart(state, LostState::No);
     harness.run(Duration::from_secs(10));
     assert!(harness.is_on("pool0", "h0") && harness.is_on("pool1", "h1"), "{:?}", harness.log);
     assert_eq!(harness.host_status(host.as_str()).state, HostState::Connected);
-    (harness, host)
-}
 
-#[test]
-fn an_interrupted_query_of_a_power_switch_delays_only_a_fencing() {
-    let (mut harness, host) = restart_during_the_first_unfencing(&DeviceAnswer::Unsupported);
     let denied = harness.submit(Command::Fence { host, force: true }).unwrap_err();
     assert!(denied.message.contains("in progress"), "{denied}");
 }

@@ -35,8 +35,8 @@ pub(crate) enum PowerKind {
 /// What a call of an earlier manager may still do to a host, ordered by the harm that it can cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum EarlierCall {
-    Unfence,
-    PowerOn,
+    /// A power-on or an unfencing.
+    Harmless,
     PowerOff,
 }
 
@@ -224,7 +224,7 @@ impl PowerRun {
 
     /// Returns true if the run waits for an earlier manager's call that cannot harm a running host.
     pub(crate) fn awaits_harmless_call(&self) -> bool {
-        matches!(self.kind(), PowerKind::AwaitEarlierAttempt(EarlierCall::Unfence | EarlierCall::PowerOn))
+        matches!(self.kind(), PowerKind::AwaitEarlierAttempt(EarlierCall::Harmless))
     }
 
     /// Returns true if this is an automatic fencing that has failed and waits for its next attempt.
