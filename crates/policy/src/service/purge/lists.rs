@@ -127,7 +127,8 @@ fn header(purge: &Purge) -> String {
     ];
     if !purge.ignore_atime {
         lines.push(
-            "A read through a read-only mount, as with `apptainer -B DIR:DIR:ro`, is no use.".to_owned(),
+            "A read through a read-only mount, as with `apptainer -B DIR:DIR:ro`, does not count as a use."
+                .to_owned(),
         );
     }
     if !purge.quarantine.is_zero() {
