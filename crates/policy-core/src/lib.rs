@@ -26,6 +26,7 @@ pub mod hints;
 pub mod indexer;
 mod keywords;
 pub mod layout;
+mod lost_deletion;
 mod mdt_clock;
 pub mod paths;
 pub mod placement;

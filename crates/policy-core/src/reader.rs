@@ -87,8 +87,7 @@ impl Reader {
     ///
     /// A pass lasts from opening the log until its end. This moves the cursor in memory and adds the changes
     /// to `transaction`, which the caller commits. Returns `Step::Idle` at the end of the log. If the last
-    /// record of the previous pass is missing, this records a gap, and the next call reads the log from its
-    /// start.
+    /// record of the previous pass is missing, this records a gap, and reads the log from its start.
     fn read_records(
         &mut self,
         changelog: &mut dyn Changelog,
@@ -118,7 +117,11 @@ impl Reader {
                 self.enqueue_records(rest, now, transaction);
             }
             // The record was purged, or the MDT has lost it in a crash and has reused its index.
-            (Some(expected), _) => self.restart_after_gap(expected, &records, now),
+            (Some(expected), _) => {
+                changelog.open(0)?;
+                let remaining = changelog.read()?;
+                self.restart_after_gap(expected, &remaining, now, transaction);
+            }
             // An empty read is the end of the log.
             (None, []) => {
                 self.finish_pass();
@@ -142,8 +145,17 @@ impl Reader {
         self.cursor.position = None;
     }
 
-    /// Makes the next pass read the whole log, because this one has found `records` in place of `expected`.
-    fn restart_after_gap(&mut self, expected: Position, records: &[Record], now: Timestamp) {
+    /// Continues with `records` from the start of the log, because the record `expected` is missing.
+    ///
+    /// The gap and the new position are committed together. A cursor without a position could not detect a
+    /// second purge.
+    fn restart_after_gap(
+        &mut self,
+        expected: Position,
+        records: &[Record],
+        now: Timestamp,
+        transaction: &mut Transaction,
+    ) {
         self.record_gap(
             now,
             format!(
@@ -152,12 +164,12 @@ impl Reader {
             ),
         );
         self.cursor.position = None;
-        self.pass_started = None;
         self.first_end = None;
 
         // When an MDT drops its last changelog user, it purges the log and stops recording. A manual clear
         // also leaves an empty log, so assume that the user is lost until a new record arrives.
         self.cursor.user_lost |= records.is_empty();
+        self.enqueue_records(records, now, transaction);
     }
 
     /// Records that all changes from before the start of this pass have been read.

@@ -9,9 +9,10 @@ use lustreapi_sys::abi::HS_DIRTY;
 use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
 use crate::file::{Attributes, Entry, FileType, Hsm, ROOT_UID, Row};
 use crate::ports::{
-    Archives, CopyRecord, Creation, FileSystem, Index, Lookup, Rebuilder, Result, StoredCopy,
+    Archives, ChangelogPositions, CopyRecord, Creation, FileSystem, Index, Lookup, Rebuilder, Result,
+    StoredCopy,
 };
-use crate::{Fid, paths};
+use crate::{Fid, lost_deletion, paths};
 
 const HIDDEN_PREFIX: &str = ".coordinatool-undelete.";
 /// The maximum number of FID changes that are followed from a deleted hard link to its file. A file gets a
@@ -166,6 +167,11 @@ pub enum Refusal {
          moved to another MDT and still need its copy"
     )]
     PossiblyMigrated,
+    #[error(
+        "changelog records are missing, and `migrate_hsm_allowed` is set; the file may have moved to another \
+         MDT and still need its copy; try again when the engine has finished its scan"
+    )]
+    ChangelogGap,
     #[error("the file has already been undeleted")]
     AlreadyUndeleted,
     #[error("the file still exists, or a process has it open")]
@@ -184,6 +190,7 @@ pub struct Undeleter<'a> {
     pub file_system: &'a dyn FileSystem,
     pub rebuilder: &'a dyn Rebuilder,
     pub archives: &'a dyn Archives,
+    pub changelogs: &'a dyn ChangelogPositions,
     /// See [`crate::policy::Policy::migrate_hsm_allowed`].
     pub migrate_hsm_allowed: bool,
 }
@@ -279,6 +286,10 @@ impl Undeleter<'_> {
             return Ok(Undeleted::Refused(Refusal::StillExists));
         }
 
+        // This must precede the search for a row, which the scan after a gap may be adding.
+        let may_have_lost_deletion =
+            self.migrate_hsm_allowed && !lost_deletion::is_ruled_out(file, self.index, self.changelogs)?;
+
         // If the index has a row, the indexer has seen the file exist after the recorded deletion. So the MDT
         // lost that deletion in a crash. The FID may now be gone only because the file has moved to another
         // MDT.
@@ -295,6 +306,9 @@ impl Undeleter<'_> {
         // copy.
         if self.migrate_hsm_allowed && matches!(file.evidence, Evidence::Pending | Evidence::Unproven) {
             return Ok(Undeleted::Refused(Refusal::PossiblyMigrated));
+        }
+        if may_have_lost_deletion {
+            return Ok(Undeleted::Refused(Refusal::ChangelogGap));
         }
 
         self.create_from_copy(file, copy, path)

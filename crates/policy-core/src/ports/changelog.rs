@@ -22,6 +22,15 @@ pub trait Changelog {
     fn clear(&mut self, user: &str, index: NonZeroU64) -> Result<Clearing>;
 }
 
+/// The changelogs of all MDTs, for a command that runs beside their readers.
+pub trait ChangelogPositions {
+    /// Returns the MDTs whose changelogs the engine reads.
+    fn mdts(&self) -> Result<Vec<MdtIndex>>;
+
+    /// Returns the position of the first record whose index is at least `from`.
+    fn first_position(&self, mdt: MdtIndex, from: u64) -> Result<Option<Position>>;
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clearing {
     Done,

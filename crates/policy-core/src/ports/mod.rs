@@ -13,7 +13,9 @@ use coordinatool_base::time::Now;
 
 pub use self::archives::{Archives, CopyCheck, CopyRecord, StoredCopy};
 pub use self::catalog_store::{CatalogDestination, CatalogFile, CatalogStore};
-pub use self::changelog::{Change, Changelog, Clearing, FormerName, LostName, NameLoss, Position, Record};
+pub use self::changelog::{
+    Change, Changelog, ChangelogPositions, Clearing, FormerName, LostName, NameLoss, Position, Record,
+};
 pub use self::coordinator::{Completion, Coordinator, FileRequests, HistoryId, Load, RequestResult};
 pub use self::file_system::{
     Actions, CatalogDetails, Creation, Directory, FileSystem, Listed, Location, Lookup, Operation, Outcome,

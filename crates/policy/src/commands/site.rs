@@ -7,16 +7,19 @@ use std::path::{Path, PathBuf};
 
 use coordinatool_cli_common::search_arguments::relative_to;
 use coordinatool_cli_common::text::shown;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_api::rule::{Mode, RuleState};
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::config::{Config, DEFAULT_PATH, PATH_ENV};
+use coordinatool_policy_core::config::{ChangelogUser, Config, DEFAULT_PATH, PATH_ENV};
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::documents;
 use coordinatool_policy_core::documents::{Controls, IndexerState};
 use coordinatool_policy_core::file::{Details, Row};
 use coordinatool_policy_core::policy::Rule;
-use coordinatool_policy_core::ports::{self, FileSystem, Index, Lookup, Position};
+use coordinatool_policy_core::ports::{
+    self, Changelog, ChangelogPositions, FileSystem, Index, Lookup, Position,
+};
 use coordinatool_policy_index::Database;
 use coordinatool_policy_lustre::Lustre;
 use coordinatool_system::clock::Clock;
@@ -34,6 +37,18 @@ pub(super) struct Site {
     pub now: Timestamp,
     /// The ordinary user for whom the command runs. `None` for an administrator.
     pub requester: Option<Requester>,
+}
+
+impl ChangelogPositions for Site {
+    fn mdts(&self) -> ports::Result<Vec<MdtIndex>> {
+        if self.config.changelog_user == ChangelogUser::None { Ok(Vec::new()) } else { self.lustre.mdts() }
+    }
+
+    fn first_position(&self, mdt: MdtIndex, from: u64) -> ports::Result<Option<Position>> {
+        let mut changelog = self.lustre.changelog(mdt);
+        changelog.open(from)?;
+        Ok(changelog.read()?.first().map(|record| record.position))
+    }
 }
 
 pub(super) fn policy_path(given: Option<&Path>) -> PathBuf {

@@ -2,8 +2,9 @@
 
 use std::num::NonZeroU64;
 
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::ports::{
-    Change, Changelog, Clearing, Error, LostName, Position, Record, Result,
+    Change, Changelog, ChangelogPositions, Clearing, Error, LostName, Position, Record, Result,
 };
 use coordinatool_policy_core::time::RecordTime;
 use coordinatool_sim_common::lustre_version::LustreVersion;
@@ -112,6 +113,21 @@ pub struct Device<'a> {
     pub thread: &'a Thread<'a>,
     pub mdt: usize,
     pub handle: &'a mut Handle,
+}
+
+impl ChangelogPositions for Thread<'_> {
+    fn mdts(&self) -> Result<Vec<MdtIndex>> {
+        let site = self.world.site();
+        let count = if site.scenario.scan_only { 0 } else { site.logs.len() };
+        Ok((0..count as u32).map(MdtIndex).collect())
+    }
+
+    fn first_position(&self, mdt: MdtIndex, from: u64) -> Result<Option<Position>> {
+        self.call("first_position", Error::Lustre, |site, _| {
+            let mut positions = site.logs[mdt.0 as usize].records.iter().map(|logged| logged.record.position);
+            Ok(positions.find(|position| position.index >= from))
+        })
+    }
 }
 
 impl Changelog for Device<'_> {

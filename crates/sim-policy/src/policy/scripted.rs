@@ -1,7 +1,9 @@
 //! Runs sequences of events that few seeds produce. The checker judges them like any other run.
 
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::Evidence;
+use coordinatool_policy_core::documents::Cursor;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType, Link};
 use coordinatool_policy_core::ports::Change;
 use coordinatool_sim_common::lustre_version::LustreVersion;
@@ -155,6 +157,55 @@ fn undelete_leaves_the_copy_to_a_file_that_has_moved_after_a_lost_deletion() {
 
     world.undelete_file(fid);
     assert!(world.site().copies.contains_key(&fid));
+}
+
+#[test]
+fn undelete_leaves_the_copy_to_a_moved_file_before_the_index_shows_the_lost_deletion() {
+    let is_reader = |role| matches!(role, Role::Reader { .. });
+    for seconds_of_reading in [0, 10] {
+        let (world, fid) = World::with_archived_file();
+        world.delete(fid);
+        world.work_for(60, is_no_rule);
+        world.site().lose_deletion();
+        world.site().move_to_other_mdt(fid);
+        world.work_for(seconds_of_reading, is_reader);
+
+        world.undelete_file(fid);
+        assert!(world.site().copies.contains_key(&fid));
+    }
+}
+
+#[test]
+fn undelete_works_again_after_the_scan_that_follows_a_gap() {
+    let (world, fid) = World::with_archived_file();
+    world.delete(fid);
+    world.work_for(60, is_no_rule);
+    (0..2).for_each(|mdt| world.site().logs[mdt].crash(1));
+    world.work_for(60, is_no_rule);
+
+    world.undelete_file(fid);
+    assert!(!world.site().copies.contains_key(&fid));
+}
+
+#[test]
+fn a_reader_notices_a_purge_just_after_a_gap() {
+    let (world, _) = World::with_archived_file();
+    let workers = world.living_workers();
+    let reader = workers.iter().find(|worker| matches!(worker.role, Role::Reader { mdt: 0 })).unwrap();
+    let gaps = || {
+        let document = world.site().database.documents[&Cursor::key(MdtIndex(0))].clone();
+        serde_json::from_str::<Cursor>(&document).unwrap().gap_count
+    };
+
+    world.site().logs[0].crash(1);
+    world.site().log(0, Change::ReadAgain(ROOT));
+    reader.step(&world);
+    let gaps_after_crash = gaps();
+
+    world.site().log(0, Change::ReadAgain(ROOT));
+    world.site().logs[0].records.clear();
+    (0..2).for_each(|_| world.run_until_idle(reader).unwrap());
+    assert!(gaps() > gaps_after_crash);
 }
 
 #[test]

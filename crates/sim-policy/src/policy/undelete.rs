@@ -58,6 +58,7 @@ impl World {
             file_system: thread,
             rebuilder: thread,
             archives: thread,
+            changelogs: thread,
             migrate_hsm_allowed,
         };
         self.site().begin_undelete(&mut watch.borrow_mut(), file);

@@ -90,6 +90,7 @@ impl FileRecreator<'_> {
             file_system: &self.site.lustre,
             rebuilder: &self.site.lustre,
             archives: self.archives,
+            changelogs: self.site,
             migrate_hsm_allowed: self.site.config.policy.migrate_hsm_allowed == MdtSetting::On,
         }
     }
