@@ -101,11 +101,12 @@ impl World {
                 }
             }
             Command::Start { target } => {
-                let group = self.managers[manager]
-                    .config
-                    .resources
-                    .get(target.as_str())
-                    .map(|resource| resource.group.clone());
+                // The manager may not have loaded the present file yet.
+                let manager_of_reply = &self.managers[manager];
+                let loaded = manager_of_reply.process.as_ref().map(|process| process.engine.config());
+                let mut configs = loaded.into_iter().chain([&manager_of_reply.config]);
+                let resource = configs.find_map(|config| config.resources.get(target.as_str()));
+                let group = resource.map(|resource| resource.group.clone());
                 if let Some(group) = group {
                     self.checker.managers[manager].decided.stopped.remove(&group);
                 }
