@@ -8,7 +8,9 @@ use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::HostId;
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{AttemptProcedure, PowerKind, PowerReason, PowerRequest, Unfencing};
+use crate::engine::parts::fencing::{
+    AttemptProcedure, PowerKind, PowerReason, PowerRequest, PowerRun, Unfencing,
+};
 use crate::engine::timers::Timer;
 
 /// The delay before a failed unfencing is retried.
@@ -25,7 +27,12 @@ impl Engine {
     /// Begins the unfencing of a connected host, if it needs one and no retry delay is running.
     pub(super) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
         let view = self.view();
-        let is_busy = self.fencing.runs().get(host).is_some_and(|run| !run.awaits_harmless_call());
+
+        // Do not wait for a power query. Those of a script can replace each other without end, if a device is
+        // slow.
+        let run = self.fencing.runs().get(host).filter(|run| run.kind() != PowerKind::Query);
+        let awaits_earlier_call = run.is_some_and(PowerRun::awaits_harmless_call);
+        let is_busy = run.is_some() && !awaits_earlier_call;
         if !view.may_act() || is_busy || !view.awaits_unfencing(host) {
             return;
         }
@@ -52,7 +59,7 @@ impl Engine {
         }
 
         // No device is called until the calls of an earlier manager have expired.
-        if self.fencing.runs().contains_key(host) {
+        if awaits_earlier_call {
             return;
         }
 
