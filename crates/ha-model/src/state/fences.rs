@@ -69,6 +69,12 @@ impl FenceAttempt {
         self.until.saturating_sub(self.shift)
     }
 
+    /// Returns true for an automatic fencing that has failed before it called `off`.
+    pub fn is_fencing_without_call(&self) -> bool {
+        let has_failed = matches!(self.result, Some((false, _)));
+        self.is(FenceAction::Off) && self.automatic && has_failed && !self.has_called_off()
+    }
+
     /// Returns true if the attempt has called `off`. Only a call that can switch the power extends the deadline.
     fn has_called_off(&self) -> bool {
         (self.is(FenceAction::Off) || self.is(FenceAction::UnverifiedOff))

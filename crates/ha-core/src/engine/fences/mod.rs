@@ -46,6 +46,7 @@ use super::parts::fencing::{
 use super::parts::hosts::MustFence;
 use super::parts::resources::DefinitionId;
 use super::timers::Timer;
+use crate::engine::parts::fencing::UnfinishedFencing;
 use crate::power_change::PowerChange;
 
 /// The delays before each retry of a failed automatic fencing. After the last retry, an operator must act.
@@ -278,7 +279,7 @@ impl Engine {
             (PowerKind::Fence { automatic }, Verdict::Failed(why)) => {
                 // An attempt that was called off before it switched anything must not use up `fence_attempts`.
                 if automatic && self.is_called_off(now, host, &run) && !run.has_switched() {
-                    self.fencing.allow_repeated_fencing(host);
+                    self.fencing.allow_repeated_fencing(host, UnfinishedFencing::Interrupted);
                 }
                 self.fence_failed(now, host, &run, &why)
             }

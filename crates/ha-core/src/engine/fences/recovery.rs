@@ -18,7 +18,7 @@ use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{
     AttemptProcedure, CallOrigin, EarlierCall, MAX_SWITCH_DELAY, OffCall, PowerAttempt, PowerKind,
-    PowerOutcome, PowerReason, PowerRequest, RunActivity,
+    PowerOutcome, PowerReason, PowerRequest, RunActivity, UnfinishedFencing,
 };
 use crate::engine::parts::hosts::{OffEvidence, OffProof};
 use crate::engine::timers::Timer;
@@ -33,6 +33,10 @@ impl Engine {
         for (host, attempts) in &self.state.fences {
             if attempts.iter().any(|attempt| attempt.is(FenceAction::Confirm)) {
                 self.hosts.record_off_proof(host, OffEvidence::Operator, now.mono);
+            }
+            // A fencing that was called off must not use up `fence_attempts` under this process either.
+            if attempts.last().is_some_and(FenceAttempt::is_fencing_without_call) {
+                self.fencing.allow_repeated_fencing(host, UnfinishedFencing::EndedWithoutCall);
             }
         }
 
@@ -144,7 +148,7 @@ impl Engine {
             if was_fencing && !is_off {
                 // The attempt of the previous manager did not power the host off. Allow this manager to repeat
                 // it, also if the host is connected: it may have a resource that cannot be stopped.
-                self.fencing.allow_repeated_fencing(host);
+                self.fencing.allow_repeated_fencing(host, UnfinishedFencing::Interrupted);
             }
             // A fencing has succeeded if the host is off. A power-on or an unfencing has succeeded if the
             // host is on.

@@ -10,6 +10,7 @@ use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 
 use super::harness::{Harness, pair};
 use super::outages::count;
+use crate::engine::LostState;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -40,6 +41,28 @@ fn the_end_of_a_maintenance_fences_no_idle_host() {
     harness.host("h1").silent = true;
     harness.run(2 * MINUTE);
     assert_eq!(count(&harness.calls, "off h1"), 0);
+}
+
+#[test]
+fn a_fencing_that_was_called_off_is_repeated_after_a_restart_of_the_manager() {
+    let mut harness = Harness::at_home(pair());
+    harness.hold.insert(DeviceAction::Status);
+    harness.host("h1").silent = true;
+    harness.until("the fencing has begun", |harness| {
+        harness.engine.state().fence_attempts(&"h1".into()).iter().any(|attempt| attempt.is_open())
+    });
+    harness.submit(Command::Maintenance { target: Some("h1".to_owned()), time: MINUTE }).unwrap();
+    harness.hold.clear();
+    while !harness.held.is_empty() {
+        harness.answer(DeviceAnswer::On);
+    }
+    harness.run(MINUTE / 6);
+    let state = harness.engine.state().clone();
+    assert!(state.fences["h1"].last().unwrap().is_fencing_without_call(), "{:?}", state.fences);
+
+    harness.restart(state, LostState::No);
+    harness.run(20 * MINUTE);
+    assert_eq!(count(&harness.calls, "off h1"), 1);
 }
 
 #[test]

@@ -233,7 +233,7 @@ impl View<'_> {
 
     /// Describes whether a previously fenced host can be fenced again automatically.
     fn state_of_automatic_fencing(&self, now: Now, id: &HostId) -> String {
-        if self.fencing.of(id).has_interrupted_fencing {
+        if self.fencing.of(id).unfinished_fencing.is_some() {
             return "the attempt was interrupted, and is repeated if necessary".to_owned();
         }
 

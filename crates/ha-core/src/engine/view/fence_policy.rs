@@ -224,7 +224,7 @@ impl View<'_> {
 
     /// Enforces `fence_attempts`. An attempt that a previous manager process did not finish may be repeated.
     fn check_attempts(&self, now: Now, id: &HostId) -> Result<(), FenceBlocker> {
-        if self.fencing.of(id).has_interrupted_fencing {
+        if self.fencing.of(id).unfinished_fencing.is_some() {
             return Ok(());
         }
         let Some(limit) = self.fence_limit(now, id) else { return Ok(()) };

@@ -11,6 +11,7 @@ use coordinatool_ha_model::protocol::{CREATES_ZFS, RUNS_TASKS};
 
 use super::View;
 use crate::engine::parts::fencing::PowerRun;
+use crate::engine::parts::fencing::UnfinishedFencing;
 use crate::engine::parts::hosts::{HostEntry, LinkStage, Liveness};
 
 /// How long a manager process waits for a host that only an earlier process has seen, before the host counts
@@ -143,7 +144,8 @@ impl View<'_> {
 
     fn first_contact(&self, id: &HostId, host: &HostEntry) -> FirstContact {
         let must_answer = self.config.settings.startup_fencing || self.leadership.must_answer(id);
-        if host.was_registered || self.fencing.of(id).has_interrupted_fencing || must_answer {
+        let was_being_fenced = self.fencing.of(id).unfinished_fencing == Some(UnfinishedFencing::Interrupted);
+        if host.was_registered || was_being_fenced || must_answer {
             FirstContact::NotAwaited
         } else if self.state.seen.contains(id) {
             FirstContact::AwaitedUntil(self.leadership.started_at() + FIRST_CONTACT_TIMEOUT)

@@ -26,14 +26,22 @@ pub(crate) struct HostFencing {
     /// Set if the fence devices reported the host as off while it was connected. The report becomes a proof
     /// once the host goes silent.
     pub awaited_silence: Option<Silence>,
-    /// A maintenance, a reconnection or a restart of the manager has interrupted the last fencing.
-    pub has_interrupted_fencing: bool,
+    /// Present if the last fencing may be repeated although it has used up `fence_attempts`.
+    pub unfinished_fencing: Option<UnfinishedFencing>,
     /// How many automatic power-ons have failed since the last fencing began.
     pub failed_power_ons: u32,
     /// The boot for which the host was unfenced.
     pub unfenced: Option<BootId>,
     /// The error of a failed unfencing, and the time of the next attempt.
     pub unfencing_failed: Option<(String, Mono)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UnfinishedFencing {
+    /// By a maintenance, a reconnection or a restart of the manager.
+    Interrupted,
+    /// An earlier manager process has ended it before it switched anything. That can be long ago.
+    EndedWithoutCall,
 }
 
 impl HostFencing {
@@ -62,7 +70,7 @@ static UNTOUCHED: HostFencing = HostFencing {
     was_switched_while_running: false,
     reported_off_by: None,
     awaited_silence: None,
-    has_interrupted_fencing: false,
+    unfinished_fencing: None,
     failed_power_ons: 0,
     unfenced: None,
     unfencing_failed: None,
@@ -170,13 +178,13 @@ impl Fencing {
 /// Transitions that track whether a host needs another fencing or an unfencing.
 impl Fencing {
     /// Records that a fencing was interrupted, so that its repetition does not count as a further attempt.
-    pub(crate) fn allow_repeated_fencing(&mut self, id: &HostId) {
-        self.host_mut(id).has_interrupted_fencing = true;
+    pub(crate) fn allow_repeated_fencing(&mut self, id: &HostId, why: UnfinishedFencing) {
+        self.host_mut(id).unfinished_fencing = Some(why);
     }
 
     pub(crate) fn fencing_begun(&mut self, id: &HostId) {
         let host = self.host_mut(id);
-        host.has_interrupted_fencing = false;
+        host.unfinished_fencing = None;
         host.failed_power_ons = 0;
     }
 

@@ -15,6 +15,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::fencing::DeviceAnswer;
 
 use self::host::HostFencing;
+pub(crate) use self::host::UnfinishedFencing;
 use self::switch::UnverifiedSwitch;
 use self::trust::Doubts;
 use self::unfencing::UnfencingNeed;
