@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::os::unix::fs::FileExt;
 
 use super::{FID, Site};
+use crate::posix::Format;
 use crate::sys::FileSystemKind;
 use crate::transfer::{DEFAULT_CHUNK_BYTES, Source};
 use crate::{Checksum, Control, Depth, Error};
@@ -78,7 +79,8 @@ fn the_check_before_a_release_reads_a_compressed_or_sparse_copy() {
     for (on_disk, packed, is_read) in
         [(1 << 16, 1 << 16, true), (1 << 16, 1 << 20, false), (0, 100, false), (8 << 20, size, true)]
     {
-        let site = Site::new(1);
+        // On ext4, the record of so large a file would take a block if it were an xattr.
+        let site = Site::with(1, Format::V1, false);
         let expected = site.archive_file(&vec![1; size]);
         site.files.set_packed_size(FID, packed as u64);
         replace_content(&site, size, on_disk);
