@@ -8,9 +8,7 @@ use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::HostId;
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{
-    AttemptProcedure, PowerKind, PowerReason, PowerRequest, PowerRun, Unfencing,
-};
+use crate::engine::parts::fencing::{AttemptProcedure, PowerKind, PowerReason, PowerRequest, Unfencing};
 use crate::engine::timers::Timer;
 
 /// The delay before a failed unfencing is retried.
@@ -31,8 +29,8 @@ impl Engine {
         // Do not wait for a power query. Those of a script can replace each other without end, if a device is
         // slow.
         let run = self.fencing.runs().get(host).filter(|run| run.kind() != PowerKind::Query);
-        let awaits_earlier_call = run.is_some_and(PowerRun::awaits_harmless_call);
-        let is_busy = run.is_some() && !awaits_earlier_call;
+        let has_run = run.is_some();
+        let is_busy = run.is_some_and(|run| !run.is_harmless());
         if !view.may_act() || is_busy || !view.awaits_unfencing(host) {
             return;
         }
@@ -58,8 +56,8 @@ impl Engine {
             return;
         }
 
-        // No device is called until the calls of an earlier manager have expired.
-        if awaits_earlier_call {
+        // No device is called until a power-on has ended, and the calls of an earlier manager have expired.
+        if has_run {
             return;
         }
 

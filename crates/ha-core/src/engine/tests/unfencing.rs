@@ -162,18 +162,20 @@ fn an_interrupted_power_on_delays_no_start() {
 }
 
 #[test]
-fn a_power_query_delays_no_start() {
-    let mut harness = Harness::at_home(pair());
-    harness.crash("h1");
-    harness.runs_on("h0", "h0");
-    harness.submit(Command::Reset { host: "h1".into() }).unwrap();
-    harness.hold.insert(DeviceAction::Status);
-    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Status }).unwrap();
-    harness.until("the device is called", |harness| !harness.held.is_empty());
+fn a_slow_power_query_or_power_on_delays_no_start() {
+    for action in [PowerCommand::Status, PowerCommand::On] {
+        let mut harness = Harness::at_home(pair());
+        harness.crash("h1");
+        harness.runs_on("h0", "h0");
+        harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+        harness.hold.insert(DeviceAction::Status);
+        harness.submit(Command::Power { host: "h1".into(), action }).unwrap();
+        harness.until("the device is called", |harness| !harness.held.is_empty());
 
-    harness.boot("h1");
-    harness.until("h1 is connected", |harness| harness.host_status("h1").state == HostState::Connected);
-    harness.submit(Command::Move { group: "pool1".into(), to: Some("h1".into()) }).unwrap();
-    harness.run(Duration::from_secs(5));
-    assert!(harness.is_on("pool1", "h1"), "{:?}", harness.waits("pool1"));
+        harness.boot("h1");
+        harness.until("h1 is connected", |harness| harness.host_status("h1").state == HostState::Connected);
+        harness.submit(Command::Move { group: "pool1".into(), to: Some("h1".into()) }).unwrap();
+        harness.run(Duration::from_secs(5));
+        assert!(harness.is_on("pool1", "h1"), "{action:?}: {:?}", harness.waits("pool1"));
+    }
 }

@@ -222,9 +222,10 @@ impl PowerRun {
         matches!(self.kind(), PowerKind::Fence { .. } | PowerKind::AwaitEarlierAttempt(EarlierCall::PowerOff))
     }
 
-    /// Returns true if the run waits for an earlier manager's call that cannot harm a running host.
-    pub(crate) fn awaits_harmless_call(&self) -> bool {
-        matches!(self.kind(), PowerKind::AwaitEarlierAttempt(EarlierCall::Harmless))
+    /// Returns true if the run is about a call that cannot harm a running host. It can take minutes if a device
+    /// does not respond.
+    pub(crate) fn is_harmless(&self) -> bool {
+        matches!(self.kind(), PowerKind::On | PowerKind::AwaitEarlierAttempt(EarlierCall::Harmless))
     }
 
     /// Returns true if this is an automatic fencing that has failed and waits for its next attempt.
