@@ -286,9 +286,11 @@ impl Undeleter<'_> {
             return Ok(Undeleted::Refused(Refusal::StillExists));
         }
 
-        // This must precede the search for a row, which the scan after a gap may be adding.
+        // This must precede the search for a row, which the scan after a gap may be adding. An interrupted undelete
+        // has already passed the test.
+        let needs_test = self.migrate_hsm_allowed && !matches!(file.copy, CopyState::Undeleting(_));
         let may_have_lost_deletion =
-            self.migrate_hsm_allowed && !lost_deletion::is_ruled_out(file, self.index, self.changelogs)?;
+            needs_test && !lost_deletion::is_ruled_out(file, self.index, self.changelogs)?;
 
         // If the index has a row, the indexer has seen the file exist after the recorded deletion. So the MDT
         // lost that deletion in a crash. The FID may now be gone only because the file has moved to another
