@@ -6,7 +6,7 @@ use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::journal::{Journal, JournalOptions};
 use super::segments::Segments;
-use super::{Recovery, Store, StoreError};
+use super::{REQUESTS_PER_RECOVERY_PART, Recovered, Recovery, Store, StoreError};
 use crate::notes;
 
 /// Size of a segment, enough for about 50,000 requests. There are at least three segments: the active one and
@@ -72,6 +72,29 @@ impl<S: Segments + Send> Store for EmbeddedStore<S> {
             Err(item) => found(item, mover),
         })?;
         recovery.requests -= self.notes.len() as u64;
+        Ok(recovery)
+    }
+
+    /// `suspect` is never set, so the requests need not all be in memory before the first is delivered.
+    fn recover_in_parts(
+        &mut self,
+        take: &mut dyn FnMut(Vec<Recovered>, bool) -> bool,
+    ) -> Result<Recovery, StoreError> {
+        let mut part = Vec::new();
+        let mut wants_more = true;
+        let recovery = self.recover(&mut |item, mover| {
+            if !wants_more {
+                return;
+            }
+            part.push((item, mover));
+            if part.len() == REQUESTS_PER_RECOVERY_PART {
+                wants_more = take(std::mem::take(&mut part), false);
+            }
+        })?;
+
+        if !part.is_empty() {
+            take(part, false);
+        }
         Ok(recovery)
     }
 
