@@ -77,10 +77,7 @@ impl Lustre {
         let results = parallel::map(lanes.len(), &lanes, |positions| {
             parallel::map(threads, positions, |position| (*position, work(*position)))
         });
-
-        let mut results: Vec<_> = results.into_iter().flatten().collect();
-        results.sort_unstable_by_key(|(position, _)| *position);
-        results.into_iter().map(|(_, result)| result).collect()
+        in_original_order(results.into_iter().flatten())
     }
 
     /// Calls `read` for each file, and returns the results in the order of `files`. A read that is given up continues
@@ -97,6 +94,13 @@ impl Lustre {
         let limits = Limits { threads: self.threads_per_mdt(mdts.len()), patience: self.patience };
         read_all(&self.known_mdts, files, limits, move |fid, item| read(&lustre, fid, item))
     }
+}
+
+/// Each result comes with its original position.
+pub(crate) fn in_original_order<T>(results: impl Iterator<Item = (usize, T)>) -> Vec<T> {
+    let mut results = Vec::from_iter(results);
+    results.sort_unstable_by_key(|(position, _)| *position);
+    results.into_iter().map(|(_, result)| result).collect()
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -28,6 +28,7 @@ use crate::file_system::read_tested_xattr;
 use crate::formats::file_info::FileInfo;
 use crate::formats::xattrs;
 use crate::locate::{Located, Locator, OpenDirectory};
+use crate::per_mdt::in_original_order;
 use crate::quarantine::place_of;
 use crate::walk::Tree;
 use crate::{mds_clock, project_links};
@@ -52,7 +53,7 @@ impl PurgeFiles for Lustre {
                 lustre.examine_one(file, &needs, &parents).map(Lookup::Found)
             })
         });
-        in_original_order(order, results)
+        in_original_order(order.into_iter().zip(results))
     }
 
     fn have_same_names(&self, batch: &QuarantineBatch, files: &[&PurgedFile]) -> Vec<Result<bool>> {
@@ -68,7 +69,7 @@ impl PurgeFiles for Lustre {
             }
             self.starts_with_names(file, batch).or_cannot(|| format!("read the names of {}", file.fid))
         });
-        in_original_order(order, results)
+        in_original_order(order.into_iter().zip(results))
     }
 
     fn directory_paths(&self, directories: &[Fid]) -> Vec<Result<DirectoryPath>> {
@@ -102,7 +103,7 @@ impl PurgeFiles for Lustre {
             Ok(fids.iter().zip(results).map(|(fid, result)| classify(*fid, result)).collect())
         });
         let removals = replies.into_iter().collect::<Result<Vec<_>>>()?.concat();
-        Ok(in_original_order(requests.concat(), removals))
+        Ok(in_original_order(requests.concat().into_iter().zip(removals)))
     }
 
     /// The directory is found by its FID, because a user can have put another one at its path.
@@ -128,13 +129,6 @@ impl PurgeFiles for Lustre {
             self.with_reserve(|| mds_clock::read(state))
         })
     }
-}
-
-/// `order` has the original position of each result.
-fn in_original_order<T>(order: Vec<usize>, results: Vec<T>) -> Vec<T> {
-    let mut results: Vec<_> = order.into_iter().zip(results).collect();
-    results.sort_unstable_by_key(|(position, _)| *position);
-    results.into_iter().map(|(_, result)| result).collect()
 }
 
 fn classify(fid: Fid, result: std::result::Result<(), Errno>) -> Removal {
