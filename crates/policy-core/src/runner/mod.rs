@@ -250,6 +250,14 @@ impl Runner {
             Err(error) => Progress::Blocked(Blocked::Error(error.to_string())),
         };
 
+        let is_emptying = matches!(&self.phase, Phase::Purging(run) if run.kind() == RunKind::Emptying);
+        if self.state.emptying_requests > stored_state.emptying_requests && !is_emptying {
+            tracing::warn!(
+                rule = rule.name,
+                "the quarantine was not emptied, because the rule is blocked or not active; see `ctool policy status`"
+            );
+        }
+
         let step = match progress {
             Progress::Busy | Progress::LastFileTaken(_) | Progress::FurtherRound(_) => Step::Busy,
             Progress::Waiting | Progress::Blocked(_) | Progress::Ended(_) => Step::Idle,
