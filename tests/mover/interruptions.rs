@@ -71,6 +71,42 @@ fn a_stopped_mover_returns_its_restore_without_failing_the_reader() {
 }
 
 #[test]
+fn a_large_copy_continues_after_its_mover_was_stopped_or_killed() {
+    // A segment of a copy has 1,024 chunks.
+    const SEGMENT_BYTES: usize = 4 << 20;
+    let bed = Testbed::start("native-continue");
+    let _daemon = Daemon::start(&bed, &Settings::new().line("client_grace_ms 3000"));
+    let mut mover = native(&bed, "mover").argument("--chunk-size=4K").argument("--bandwidth=2M").start(&bed);
+    let files = FileSet::create(&bed, 0..1);
+    let content: Vec<u8> = (0..SEGMENT_BYTES * 7 / 2).map(|index| (index % 251) as u8).collect();
+    fs::write(files.path(0), &content).unwrap();
+    files.archive(&Request::default());
+
+    let marker = mover.archive().join(".coordinatool");
+    let wait_for_segments = |count: usize| {
+        bed.wait("the segments are durable", || {
+            let directories =
+                marker.read_dir().unwrap().filter_map(|entry| entry.unwrap().path().read_dir().ok());
+            let paths = directories.flatten().map(|entry| entry.unwrap().path());
+            let mut checkpoints = paths.filter(|path| path.extension() == Some("checkpoint".as_ref()));
+            let durable_bytes = |path| fs::read_to_string(path).ok()?.split(' ').nth(4)?.parse().ok();
+            checkpoints.any(|path| durable_bytes(path) >= Some(count * SEGMENT_BYTES))
+        });
+    };
+    wait_for_segments(1);
+    assert!(mover.stop().success());
+    mover.start_again();
+    wait_for_segments(2);
+    mover.kill();
+    mover.start_again();
+    files.wait_archived();
+
+    assert_eq!(mover.log().matches("continuing the copy").count(), 2);
+    files.release();
+    assert!(bed.lustre().read(&files.path(0)).finish().unwrap() == content);
+}
+
+#[test]
 fn a_frozen_mover_raises_an_alert_and_loses_its_restore() {
     let bed = Testbed::start("native-frozen");
     let _daemon = Daemon::start(&bed, &Settings::new().line("lease_ms 2000").line("client_grace_ms 3600000"));

@@ -8,7 +8,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use harness::policy::Engine;
-use harness::{Daemon, FileSet, Gate, MoverSettings, RELEASED, Request, Settings, Testbed, copy_path, json};
+use harness::{
+    Daemon, FileSet, Gate, MoverSettings, RELEASED, Request, Settings, Testbed, copy_path, flip_bit, json,
+};
 
 use super::{ARCHIVE, RELEASE, archived_files, released, remove_after, start_hsm};
 
@@ -132,4 +134,36 @@ fn forward(mut client: &UnixStream, mut server: &UnixStream, before_query: impl 
         }
         let _ = server.shutdown(Shutdown::Both);
     });
+}
+
+#[test]
+fn the_engine_reads_only_the_large_copies_that_have_changed_since_the_mover_read_them() {
+    const DIRTY: u32 = 0x2;
+    const LARGE_BYTES: usize = 16 << 20;
+    let bed = Testbed::start("policy-read-back");
+    let (_daemon, mover) = start_hsm(&bed);
+    let files = FileSet::create(&bed, 0..2);
+    fs::write(files.path(0), vec![1; LARGE_BYTES]).unwrap();
+    fs::write(files.path(1), vec![2; 1 << 20]).unwrap();
+    let release_rule = RELEASE.strip_prefix("rules:").unwrap();
+    let mut engine = Engine::start(&bed, &format!("{ARCHIVE}{release_rule}"));
+    files.wait_archived();
+    files.wait_ended();
+
+    let counters = format!("/proc/{}/io", engine.process().id());
+    let bytes_read = || -> usize {
+        let text = fs::read_to_string(&counters).unwrap();
+        text.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
+    };
+    engine.act("rules/archive/pause");
+    flip_bit(&copy_path(mover.archive(), &files.fids()[1]));
+    let before = bytes_read();
+    engine.enable("release");
+    bed.wait("the release rule has judged both files", || {
+        engine.run("release");
+        released(&files)[0] && files.states()[1] & DIRTY != 0
+    });
+
+    assert_eq!(released(&files), [true, false]);
+    assert!(bytes_read() - before < LARGE_BYTES);
 }

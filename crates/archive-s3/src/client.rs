@@ -74,6 +74,7 @@ pub(crate) fn random() -> u32 {
 
 pub(crate) struct Object {
     pub size: u64,
+    pub etag: Option<String>,
     pub headers: Headers,
     pub state: StorageState,
     pub content: Option<Vec<u8>>,
@@ -89,7 +90,7 @@ impl Object {
             Some(uploaded) if response.meta.size == 0 && state.readiness != Readiness::Online => uploaded,
             _ => response.meta.size,
         };
-        Self { size, headers, state, content: None }
+        Self { size, etag: response.meta.e_tag.clone(), headers, state, content: None }
     }
 }
 

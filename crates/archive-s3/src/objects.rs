@@ -158,6 +158,10 @@ impl Objects for S3Objects {
         Ok(object.map(|object| metadata::is_first_archive(&object.headers)))
     }
 
+    fn etag(&self, key: Key) -> Result<Option<String>> {
+        Ok(self.client.head_if_found(&key.to_string())?.and_then(|object| object.etag))
+    }
+
     fn layout(&self, key: Key) -> Result<Option<Vec<u8>>> {
         let prefetched = self
             .prefetched

@@ -309,7 +309,7 @@ impl Archive {
         }))
     }
 
-    fn needs_recall(&self, destination: &dyn Destination, copy: &CopyInfo) -> Result<bool> {
+    pub(crate) fn needs_recall(&self, destination: &dyn Destination, copy: &CopyInfo) -> Result<bool> {
         match destination.recall_need(copy)? {
             RecallNeed::No => Ok(false),
             RecallNeed::Yes => Ok(true),

@@ -88,6 +88,11 @@ impl RangeHasher {
         Self { size, crc: AtomicU64::new(crc_of_zeros(size)) }
     }
 
+    /// Returns a hasher that already has the first `bytes` of the file, whose checksum is `so_far`.
+    pub(crate) fn continuing(size: u64, bytes: u64, so_far: Checksum) -> Self {
+        Self { size, crc: AtomicU64::new(!append_zeros(!so_far.0, size - bytes)) }
+    }
+
     /// Adds a range, which must lie within the file and must not overlap an earlier one.
     pub fn add(&self, offset: u64, data: &[u8]) {
         let length = data.len() as u64;

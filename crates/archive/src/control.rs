@@ -67,6 +67,7 @@ impl Drop for Reservation {
 pub struct Control {
     limits: Arc<Limits>,
     cancelled: Arc<AtomicBool>,
+    will_be_repeated: Arc<AtomicBool>,
     transferred_bytes: Arc<AtomicU64>,
     /// Changes only while `limits.memory` is locked.
     reserved_bytes: Arc<AtomicUsize>,
@@ -83,6 +84,7 @@ impl Control {
         Self {
             limits: Arc::clone(limits),
             cancelled: Arc::default(),
+            will_be_repeated: Arc::default(),
             transferred_bytes: Arc::default(),
             reserved_bytes: Arc::default(),
         }
@@ -90,6 +92,16 @@ impl Control {
 
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
+    }
+
+    /// Like [`Self::cancel`], for a request that a mover will get again. A large partial copy is kept for it.
+    pub fn interrupt(&self) {
+        self.will_be_repeated.store(true, Ordering::SeqCst);
+        self.cancelled.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.will_be_repeated.load(Ordering::SeqCst)
     }
 
     /// Fails if the request was cancelled.

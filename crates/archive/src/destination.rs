@@ -171,6 +171,11 @@ pub trait Destination: Send + Sync {
         Ok(())
     }
 
+    /// Returns a text that changes whenever the data of a copy is written, or `None` if the storage has none.
+    fn revision(&self, _copy: &CopyInfo) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// Returns whether [`Self::read`] has to fetch the copy from tape or cold storage.
     fn recall_need(&self, copy: &CopyInfo) -> Result<RecallNeed> {
         Ok(if copy.readiness == Readiness::Online { RecallNeed::No } else { RecallNeed::Yes })

@@ -25,6 +25,7 @@ mod old_destinations;
 mod origin;
 mod owner;
 pub mod posix;
+pub mod read_back;
 mod rebind;
 mod recovered;
 pub mod reference;

@@ -234,6 +234,10 @@ impl Destination for ReadOnly {
         self.reject()
     }
 
+    fn revision(&self, copy: &CopyInfo) -> Result<Option<String>> {
+        self.inner.revision(copy)
+    }
+
     fn recall_need(&self, copy: &CopyInfo) -> Result<crate::RecallNeed> {
         self.inner.recall_need(copy)
     }

@@ -25,6 +25,37 @@ const MIN_DIRECT_WRITE_BYTES: u64 = 8 << 20;
 /// be cancelled.
 const FLUSH_INTERVAL_BYTES: u64 = 256 << 20;
 
+/// A large file is copied in *segments*, and an interrupted copy continues after its last whole segment.
+const MAX_SEGMENT_BYTES: u64 = 1 << 30;
+const CHUNKS_PER_SEGMENT: u64 = 1024;
+
+/// Returns the length of a segment, which is aligned for direct I/O.
+pub(crate) fn segment_bytes(chunk_bytes: usize) -> u64 {
+    let chunk_bytes = chunk_bytes.max(1).next_multiple_of(ALIGNMENT) as u64;
+    chunk_bytes.saturating_mul(CHUNKS_PER_SEGMENT).min(MAX_SEGMENT_BYTES)
+}
+
+/// The start of a file that has been copied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Copied {
+    pub bytes: u64,
+    pub checksum: Checksum,
+}
+
+impl Copied {
+    pub(crate) const NOTHING: Self = Self { bytes: 0, checksum: Checksum(0) };
+
+    fn with_zeros_up_to(self, end: u64) -> Self {
+        Self { bytes: end, checksum: RangeHasher::continuing(end, self.bytes, self.checksum).finish() }
+    }
+}
+
+/// Where a copy begins, and who is told about each further segment once it is durable.
+pub struct Segments<'a> {
+    pub start: Copied,
+    pub on_durable: &'a mut dyn FnMut(Copied),
+}
+
 /// Returns the checksum of a Lustre file. Counts neither as progress nor against the bandwidth limit.
 pub fn checksum(file: &File, size: u64, control: &Control) -> Result<Checksum> {
     let source = Source {
@@ -34,12 +65,12 @@ pub fn checksum(file: &File, size: u64, control: &Control) -> Result<Checksum> {
         streams: DEFAULT_STREAMS,
         read_error: &lustre_read_error,
     };
-    Ok(source.for_each_chunk(Holes::Skip, control, &|_, _| Ok(()))?.checksum)
+    Ok(source.for_each_chunk(source.whole(), Holes::Skip, control, &|_, _| Ok(()))?.checksum)
 }
 
 /// Returns the ranges of a Lustre file that are not holes, in ascending order.
 pub fn data_ranges(file: &File, size: u64) -> Result<impl Iterator<Item = Range<u64>>> {
-    Chunks::new(file, size, size.max(1), Holes::Skip).map_err(lustre_read_error)
+    Chunks::new(file, size, 0..size, size.max(1), Holes::Skip).map_err(lustre_read_error)
 }
 
 /// Opens a Lustre file again, for a thread that reads one range from start to end while others read other
@@ -95,10 +126,17 @@ enum Holes {
     Read,
 }
 
+/// The part of a file that one pass covers.
+#[derive(Debug, Clone, Copy)]
+struct Stretch {
+    after: Copied,
+    end: u64,
+}
+
 /// The result of one pass over a file.
 #[derive(Debug, Clone, Copy)]
 struct Pass {
-    /// Skipped ranges count as zeros.
+    /// Of the file up to the end of the pass. Skipped ranges count as zeros.
     checksum: Checksum,
     skipped_bytes: u64,
     /// The last byte is not zero, so writing the data also gives a copy its full length.
@@ -106,18 +144,43 @@ struct Pass {
 }
 
 impl Source<'_> {
-    /// Copies a Lustre file to the empty file `target`, which the caller then syncs.
+    /// Copies a Lustre file to `target`, which has nothing beyond `segments.start`. The caller then syncs it.
     pub(crate) fn copy_to(
         &self,
         target: &File,
+        segments: Segments<'_>,
         write_error: ErrorMapper<'_>,
         control: &Control,
     ) -> Result<Checksum> {
-        let pass = self.write_to(target, Holes::Skip, write_error, control)?;
-        if !pass.ends_with_data {
-            target.set_len(self.size).map_err(write_error)?;
+        let mut copied = segments.start;
+        loop {
+            let end = self.size.min(copied.bytes.saturating_add(segment_bytes(self.chunk_bytes)));
+            let pass =
+                self.write_to(target, Stretch { after: copied, end }, Holes::Skip, write_error, control)?;
+            if end == self.size {
+                if !pass.ends_with_data {
+                    target.set_len(self.size).map_err(write_error)?;
+                }
+                return Ok(pass.checksum);
+            }
+
+            // A segment that is one hole is not worth a sync.
+            let has_data = pass.skipped_bytes < end - copied.bytes;
+            copied = Copied { bytes: end, checksum: pass.checksum };
+            if has_data {
+                target.sync_data().map_err(write_error)?;
+                (segments.on_durable)(copied);
+            } else {
+                // Go straight to the next data, because a sparse file can have millions of empty segments.
+                let mut rest = Chunks::new(self.file, self.size, end..self.size, self.size, Holes::Skip)
+                    .map_err(self.read_error)?;
+                copied = copied.with_zeros_up_to(rest.next().map_or(self.size, |data| data.start));
+            }
         }
-        Ok(pass.checksum)
+    }
+
+    fn whole(&self) -> Stretch {
+        Stretch { after: Copied::NOTHING, end: self.size }
     }
 
     /// Reads a copy in an archive, and writes it to the empty Lustre file `target` if there is one.
@@ -144,12 +207,13 @@ impl Source<'_> {
 
     fn read_copy_once(&self, holes: Holes, target: Option<&File>, control: &Control) -> Result<Pass> {
         match target {
-            Some(target) => self.write_to(target, holes, &lustre_write_error, control),
-            None => self.for_each_chunk(holes, control, &|_, data| control.advance(data.len() as u64)),
+            Some(target) => self.write_to(target, self.whole(), holes, &lustre_write_error, control),
+            None => self
+                .for_each_chunk(self.whole(), holes, control, &|_, data| control.advance(data.len() as u64)),
         }
     }
 
-    /// Writes the data to the empty file `target`, and leaves holes for blocks of zeros. The caller must
+    /// Writes a stretch of the data into a hole of `target`, and leaves holes for blocks of zeros. The caller must
     /// still set the final length and sync the file. The bytes count as progress and against the bandwidth
     /// limit.
     ///
@@ -157,6 +221,7 @@ impl Source<'_> {
     fn write_to(
         &self,
         target: &File,
+        stretch: Stretch,
         holes: Holes,
         write_error: ErrorMapper<'_>,
         control: &Control,
@@ -171,7 +236,7 @@ impl Source<'_> {
         }
 
         let written = AtomicU64::new(0);
-        let result = self.for_each_chunk(holes, control, &|offset, data| {
+        let result = self.for_each_chunk(stretch, holes, control, &|offset, data| {
             let length = data.len() as u64;
             control.advance(length)?;
             match write_sparse(target, offset, data) {
@@ -206,10 +271,17 @@ impl Source<'_> {
     ///
     /// With `Holes::Skip`, holes can be skipped instead of being passed to `consume`. They count as zeros in
     /// the checksum. The call can block until the memory budget has room for one buffer.
-    fn for_each_chunk(&self, holes: Holes, control: &Control, consume: Consumer<'_>) -> Result<Pass> {
+    fn for_each_chunk(
+        &self,
+        stretch: Stretch,
+        holes: Holes,
+        control: &Control,
+        consume: Consumer<'_>,
+    ) -> Result<Pass> {
         let chunk_bytes = self.aligned_chunk_bytes(control);
         let buffer_bytes = self.buffer_bytes(chunk_bytes);
-        let chunks = Chunks::new(self.file, self.size, chunk_bytes, holes).map_err(self.read_error)?;
+        let range = stretch.after.bytes..stretch.end;
+        let chunks = Chunks::new(self.file, self.size, range, chunk_bytes, holes).map_err(self.read_error)?;
         let chunks = Mutex::new(chunks);
 
         // Several threads on one descriptor defeat Lustre's read-ahead, so a file of several chunks uses
@@ -220,7 +292,7 @@ impl Source<'_> {
             Reader::buffered(self.file)
         };
 
-        let hasher = RangeHasher::new(self.size);
+        let hasher = RangeHasher::continuing(stretch.end, stretch.after.bytes, stretch.after.checksum);
         let read_bytes = AtomicU64::new(0);
         let ends_with_data = AtomicBool::new(false);
         let max_threads = (self.size / chunk_bytes).min(self.streams as u64);
@@ -239,7 +311,7 @@ impl Source<'_> {
 
         Ok(Pass {
             checksum: hasher.finish(),
-            skipped_bytes: self.size - read_bytes.into_inner(),
+            skipped_bytes: stretch.end - stretch.after.bytes - read_bytes.into_inner(),
             ends_with_data: ends_with_data.into_inner(),
         })
     }
@@ -379,19 +451,21 @@ impl Drop for Reader<'_> {
 /// The aligned ranges of a file that can hold data.
 struct Chunks<'a> {
     file: &'a File,
-    size: u64,
+    end: u64,
     chunk_bytes: u64,
     /// The rest of the current extent.
     data: Range<u64>,
 }
 
 impl<'a> Chunks<'a> {
-    fn new(file: &'a File, size: u64, chunk_bytes: u64, holes: Holes) -> io::Result<Self> {
+    /// `range` is a part of a file with `size` bytes, and its start is aligned.
+    fn new(file: &'a File, size: u64, range: Range<u64>, chunk_bytes: u64, holes: Holes) -> io::Result<Self> {
         // Searching for holes costs round trips, so skip it for small and for fully allocated files.
         let is_dense = holes == Holes::Read
             || size <= ZERO_BLOCK_BYTES as u64
             || file.metadata()?.blocks() >= size.div_ceil(512);
-        Ok(Self { file, size, chunk_bytes, data: 0..if is_dense { size } else { 0 } })
+        let Range { start, end } = range;
+        Ok(Self { file, end, chunk_bytes, data: start..if is_dense { end } else { start } })
     }
 
     /// Only `SEEK_DATA` skips bytes, so a wrong `SEEK_HOLE` (LU-14143) is harmless. Reading the data version
@@ -401,12 +475,12 @@ impl<'a> Chunks<'a> {
         match sys::seek_data(self.file, offset) {
             Ok(start) => {
                 let end = seek(self.file, SeekFrom::Hole(start)).ok().filter(|end| *end > start.max(offset));
-                let end = end.map_or(self.size, |end| end.next_multiple_of(alignment).min(self.size));
+                let end = end.map_or(self.end, |end| end.next_multiple_of(alignment).min(self.end));
                 offset.max(start - start % alignment)..end
             }
-            Err(Errno::NXIO) => self.size..self.size,
+            Err(Errno::NXIO) => self.end..self.end,
             // If the search for holes fails, treat the rest of the file as data. That is always correct.
-            Err(_) => offset..self.size,
+            Err(_) => offset..self.end,
         }
     }
 }
@@ -415,7 +489,7 @@ impl Iterator for Chunks<'_> {
     type Item = Range<u64>;
 
     fn next(&mut self) -> Option<Range<u64>> {
-        if self.data.is_empty() && self.data.end < self.size {
+        if self.data.is_empty() && self.data.end < self.end {
             self.data = self.extent_from(self.data.end);
         }
         if self.data.is_empty() {

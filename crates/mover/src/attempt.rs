@@ -59,7 +59,7 @@ impl Attempt {
     pub(crate) fn stop(&self, reason: StopReason) {
         let mut stop = self.stop.lock();
         *stop = stop.max(Some(reason));
-        self.control.cancel();
+        if reason == StopReason::Returned { self.control.interrupt() } else { self.control.cancel() }
     }
 
     pub(crate) fn stop_reason(&self) -> Option<StopReason> {

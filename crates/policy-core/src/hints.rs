@@ -104,6 +104,14 @@ impl Hints {
     }
 }
 
+/// Adds a hint that a request can do without.
+pub(crate) fn append_if_it_fits(data: &mut Vec<u8>, hint: &str) {
+    let separator = if data.is_empty() { "" } else { "," };
+    if data.len() + separator.len() + hint.len() <= MAX_DATA_BYTES {
+        data.extend([separator, hint].concat().bytes());
+    }
+}
+
 fn check_hint(hint: &str) -> Result<(), HintsError> {
     let name = hint.split_once('=').map_or(hint, |(name, _)| name);
     if name.contains('{') {

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use coordinatool_archive::posix::{Format, NewFile, Stat, Volume};
 use coordinatool_archive::reference::Xattrs;
-use coordinatool_archive::transfer::ErrorMapper;
+use coordinatool_archive::transfer::{ErrorMapper, Segments};
 use coordinatool_archive::{Attributes, Checksum, Control, CopyInfo, Fid, NewCopy, Result, Space};
 use rustix::io::Errno;
 
@@ -314,9 +314,15 @@ impl Volume for Port {
         self.open_new(path, true)
     }
 
+    /// The simulated files are shorter than a segment, so no copy is continued.
+    fn reopen(&self, _path: &Path, _length: u64) -> io::Result<UnsyncedFile> {
+        Err(Errno::OPNOTSUPP.into())
+    }
+
     fn fill(
         &self,
         file: &mut UnsyncedFile,
+        _segments: Segments<'_>,
         new: &NewCopy<'_>,
         _failed: ErrorMapper<'_>,
         _control: &Control,

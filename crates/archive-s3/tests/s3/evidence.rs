@@ -113,3 +113,14 @@ fn the_pages_of_a_gateway_are_neither_a_missing_nor_a_damaged_copy() {
     site.proxy.inject("/fs/0x", usize::MAX, Fault::Respond(404, "no such route".to_owned()));
     assert!(matches!(site.restore(FID), Err(Error::Unavailable(_))));
 }
+
+#[test]
+fn the_evidence_of_a_read_lapses_when_the_object_is_overwritten() {
+    let Some(site) = Site::start() else { return };
+    let version = site.store(FID, b"data").unwrap();
+    let evidence = site.archive.read_back(FID, version, &Control::default()).unwrap().unwrap();
+    assert_eq!(site.archive.confirms(&evidence, FID, version), Ok(true));
+
+    site.server.put(&site.server.keys("fs/0x")[0], b"DATA", &[]);
+    assert_ne!(site.archive.confirms(&evidence, FID, version), Ok(true));
+}

@@ -332,6 +332,10 @@ impl<O: Objects> Destination for Bucket<O> {
         self.objects.check_readable(self.key_of(copy)?)
     }
 
+    fn revision(&self, copy: &CopyInfo) -> Result<Option<String>> {
+        self.objects.etag(self.key_of(copy)?)
+    }
+
     fn archived_paths(&self) -> Result<BTreeMap<Fid, PathBuf>> {
         self.objects.archived_paths()
     }

@@ -79,6 +79,11 @@ pub trait Objects: Send + Sync {
     /// Returns whether the first archive request of a file has written the copy, or `None` if it does not exist.
     fn is_first_archive(&self, key: Key) -> Result<Option<bool>>;
 
+    /// Returns `None` if the copy does not exist, or if the server sends no ETag.
+    fn etag(&self, _key: Key) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     fn layout(&self, key: Key) -> Result<Option<Vec<u8>>>;
 
     /// Reads the copy of a file with `size` bytes, as [`Destination::read`](crate::Destination::read) describes.

@@ -16,7 +16,7 @@ use super::volume::{NewFile, Stat, Volume};
 use super::{Options, tree};
 use crate::reference::Xattrs;
 use crate::sys::FileSystemKind;
-use crate::transfer::{ErrorMapper, Source, lustre_read_error};
+use crate::transfer::{ErrorMapper, Segments, Source, lustre_read_error};
 use crate::{Checksum, Control, CopyInfo, NewCopy, Result, Space};
 
 /// The files are private, because they hold the data, names and xattrs of all users' files.
@@ -113,6 +113,11 @@ impl Volume for Disk {
     ) -> Result<Checksum> {
         let file = tree::with_read_permission(self, path, || open_copy(path)).map_err(failed)?;
 
+        // A check of a new copy must read the storage, and not what this host has cached while writing it.
+        if target.is_none() {
+            let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+        }
+
         let recorded = copy.version.map(|version| version.checksum);
         let checksum =
             self.source(&file, copy.attributes.size, failed).read_copy(recorded, target, control)?;
@@ -136,14 +141,22 @@ impl Volume for Disk {
         File::options().create(true).append(true).open(path)
     }
 
+    fn reopen(&self, path: &Path, length: u64) -> io::Result<File> {
+        let file = File::options().write(true).custom_flags(libc::O_NOFOLLOW).open(path)?;
+        file.set_len(length)?;
+        Ok(file)
+    }
+
     fn fill(
         &self,
         file: &mut File,
+        segments: Segments<'_>,
         new: &NewCopy<'_>,
         failed: ErrorMapper<'_>,
         control: &Control,
     ) -> Result<Checksum> {
-        self.source(new.file, new.metadata.attributes.size, &lustre_read_error).copy_to(file, failed, control)
+        self.source(new.file, new.metadata.attributes.size, &lustre_read_error)
+            .copy_to(file, segments, failed, control)
     }
 
     fn mkdir(&self, path: &Path) -> io::Result<()> {

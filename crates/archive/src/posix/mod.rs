@@ -5,6 +5,7 @@
 
 mod attempt;
 mod catalog_files;
+mod checkpoint;
 mod disk;
 mod inspect;
 mod marker;
@@ -28,7 +29,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 
-use self::attempt::{Attempt, abort_attempts};
+use self::attempt::{Attempt, abort_attempts, delete_interrupted};
 pub use self::disk::Disk;
 use self::inspect::{DamagedRecord, inspect, read_part};
 use self::trash::Bin;
@@ -442,7 +443,13 @@ impl<V: Volume> Destination for Posix<V> {
     }
 
     fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()> {
-        Attempt::run(self, new, control)
+        match Attempt::run(self, new, control) {
+            // The request of a partial copy may never come again, for example if its file was deleted.
+            Err(Error::Full(_)) if delete_interrupted(self).unwrap_or(false) => {
+                Attempt::run(self, new, control)
+            }
+            result => result,
+        }
     }
 
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
@@ -465,6 +472,13 @@ impl<V: Volume> Destination for Posix<V> {
             return Ok(self.displaced_copy(fid, reference)?.or(current));
         }
         Ok(current)
+    }
+
+    /// No tool can set the ctime back.
+    fn revision(&self, copy: &CopyInfo) -> Result<Option<String>> {
+        let stat = if_exists(self.volume.lstat(&self.path_of(copy)));
+        let stat = stat.map_err(self.failure("inspect the copy of", copy.fid))?;
+        Ok(stat.map(|Stat { ctime: (seconds, nanos), inode, .. }| format!("{inode}:{seconds}.{nanos:09}")))
     }
 
     /// A file system that has moved a file to tape keeps its length, and at most a stub with its first blocks.

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use crate::reference::Xattrs;
-use crate::transfer::ErrorMapper;
+use crate::transfer::{ErrorMapper, Segments};
 use crate::{Attributes, Checksum, Control, CopyInfo, NewCopy, Result, Space};
 
 /// The unit of `st_blocks`.
@@ -123,10 +123,15 @@ pub trait Volume: Send + Sync {
     /// Opens a file for appending, and creates it if it is missing.
     fn append(&self, path: &Path) -> io::Result<Self::File>;
 
-    /// Copies the data of a Lustre file into the empty `file`, and returns its checksum.
+    /// Opens an existing file for writing, and sets its length.
+    fn reopen(&self, path: &Path, length: u64) -> io::Result<Self::File>;
+
+    /// Copies the data of a Lustre file that follows `segments.start` into `file`, and returns the checksum of all
+    /// its data.
     fn fill(
         &self,
         file: &mut Self::File,
+        segments: Segments<'_>,
         new: &NewCopy<'_>,
         failed: ErrorMapper<'_>,
         control: &Control,

@@ -37,12 +37,14 @@ macro_rules! forward_common_methods {
 }
 
 mod catalog_files;
+mod interruptions;
 mod limits;
 pub(crate) mod offline;
 mod one_copy;
 mod origins;
 mod owners;
 pub(crate) mod power_loss;
+mod read_back;
 mod rebinds;
 mod references;
 mod reset_xattrs;

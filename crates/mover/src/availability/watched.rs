@@ -89,6 +89,10 @@ impl Destination for Watched {
         self.call(|inner| inner.recall_need(copy))
     }
 
+    fn revision(&self, copy: &CopyInfo) -> Result<Option<String>> {
+        self.call(|inner| inner.revision(copy))
+    }
+
     fn is_handed_over(&self) -> Result<bool> {
         self.call(|inner| inner.is_handed_over())
     }

@@ -1,5 +1,6 @@
 //! ARCHIVE. It always copies the whole file, because a checksum cannot be updated for an extent.
 
+use coordinatool_archive::read_back;
 use coordinatool_archive::reference::store_and_refer;
 use coordinatool_archive::transfer::checksum;
 use coordinatool_archive::{Archive, DataVersion, Error, Metadata, Result, Version};
@@ -46,6 +47,9 @@ impl<P: MoverProcess> Worker<'_, P> {
     ) -> Result<u64> {
         let fid = self.item.fid;
 
+        let reads_back = read_back::is_requested(&self.item.data);
+        let passes = archive.destinations().len() * if reads_back { 2 } else { 1 };
+
         let mut has_data_on_mdt = false;
         let version = store_and_refer(file, fid, |reference| {
             let metadata = Metadata {
@@ -55,7 +59,7 @@ impl<P: MoverProcess> Worker<'_, P> {
                 ..self.metadata(file)?
             };
             has_data_on_mdt = metadata.layout.as_deref().is_some_and(attributes::has_data_on_mdt);
-            self.begin_transfer(&metadata, archive.destinations().len());
+            self.begin_transfer(&metadata, passes);
             archive.store(
                 fid,
                 file.data(),
@@ -65,11 +69,26 @@ impl<P: MoverProcess> Worker<'_, P> {
             )
         })?;
 
+        if reads_back {
+            self.read_back(archive, file, version)?;
+        }
+
         if has_data_on_mdt {
             self.confirm_data_version(file, data_version, version)
         } else {
             Ok(data_version)
         }
+    }
+
+    /// Reads the new copies, and stores the evidence of that. Without the evidence, the policy engine reads them too.
+    fn read_back(&self, archive: &Archive, file: &FileOf<P>, version: Version) -> Result<()> {
+        let fid = self.item.fid;
+        if let Some(evidence) = archive.read_back(fid, version, &self.attempt.control)?
+            && let Err(error) = evidence.store(file)
+        {
+            tracing::warn!("cannot record that the copies of {fid} were read back: {error}");
+        }
+        Ok(())
     }
 
     /// Returns the current data version of a Data-on-MDT file. Fails if its content differs from `stored`.

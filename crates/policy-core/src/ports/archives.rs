@@ -10,6 +10,12 @@ pub trait Archives {
     /// Checks in parallel that each file has a current copy of the right size, in each of its destinations.
     fn check(&self, files: &[&Details]) -> Vec<Result<CopyCheck>>;
 
+    /// Returns the hint that makes a mover verify its new copy of a file with `size` bytes, if [`Self::check`]
+    /// would otherwise read that copy.
+    fn verification_hint(&self, _archive: ArchiveId, _size: u64) -> Option<&'static str> {
+        None
+    }
+
     /// Searches for the copy of a deleted file in `archive`, or in all archives if that is unspecified.
     /// `file` is the last state of the file. If the search fails because a copy does not fit its own record
     /// or because the copies differ, the file's reference xattr selects the copy.

@@ -18,7 +18,7 @@ use crate::Fid;
 use crate::decision::Reason;
 use crate::deleted::CopyState;
 use crate::file::{ArchiveId, Attributes, Details};
-use crate::hints::Hints;
+use crate::hints::{self, Hints};
 use crate::policy::{Action, Scope};
 use crate::ports::{Load, Lookup, Request, RequestKind, Result};
 
@@ -255,7 +255,10 @@ fn prepare_archive_requests(
         let rendered_hints = hints.render(&file);
         let marked = mark_dirty_if_lost(context, &file);
         match (rendered_hints, marked) {
-            (Ok(data), Ok(())) => {
+            (Ok(mut data), Ok(())) => {
+                if let Some(hint) = context.ports.archives.verification_hint(archive, file.attributes.size) {
+                    hints::append_if_it_fits(&mut data, hint);
+                }
                 let request = Request { kind: RequestKind::Archive, fid: file.fid, archive, data };
                 requests.push((candidate, request));
             }

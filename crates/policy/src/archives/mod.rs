@@ -7,6 +7,7 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use coordinatool_archive::read_back::{self, Evidence};
 use coordinatool_archive::{
     self as archive, Archive, Control, CopyInfo, Depth, Expected, Generation, Origin, RangeHasher,
 };
@@ -25,13 +26,17 @@ pub use self::catalog_store::{DestinationCatalogs, OwnedCatalogs};
 pub use self::old_copies::{Attachment, KnownDestinations, OldArchives};
 use self::settings::Settings;
 
+/// The engine reads smaller copies itself. They take little bandwidth, and the evidence would cost each of these
+/// many files a request to its MDT and space in its inode.
+const MIN_READ_BACK_BYTES: u64 = 1 << 20;
+
 pub struct Destinations {
     mount: Mount,
     archives: BTreeMap<ArchiveId, Archive>,
     /// See [`Settings::first_invalid_line`].
     first_invalid_line: Option<String>,
     control: Control,
-    /// Whether [`Archives::check`] verifies the checksum of each copy that no restore has read yet.
+    /// Whether [`Archives::check`] verifies the checksum of each copy that no mover has read yet.
     pub verifies_checksums: bool,
 }
 
@@ -137,8 +142,8 @@ impl Destinations {
     /// Checks that every destination of the file's archive has a good copy, before the file is released.
     ///
     /// If the file's archive id is unspecified, one archive with good copies is enough. The checksums are
-    /// verified only with `verifies_checksums`, and only if the file has not been restored since its last
-    /// change. No copy is recalled for that.
+    /// verified only with `verifies_checksums`, and only if no mover has done that, in a restore or after it
+    /// wrote the copies. No copy is recalled for that.
     fn check_file(&self, file: &Details) -> Result<CopyCheck> {
         // An archive without a `destination` line belongs to another copytool, and cannot be checked. But if
         // coordinatool.conf has an invalid line, that may be the mistyped `destination`.
@@ -151,17 +156,20 @@ impl Destinations {
             )));
         }
 
-        let expected = self.expected_copy(file).map_err(|error| Error::Lustre(error.to_string()))?;
+        let (expected, evidence) =
+            self.read_xattrs(file).map_err(|error| Error::Lustre(error.to_string()))?;
         // A restore since the last change has already verified the checksum.
-        let is_verified = file.attributes.restored.is_some_and(|restored| restored >= file.attributes.mtime);
-        let depth = if self.verifies_checksums && !is_verified {
-            Depth::ChecksumWithoutRecall
-        } else {
-            Depth::Length
-        };
+        let was_restored = file.attributes.restored.is_some_and(|restored| restored >= file.attributes.mtime);
 
         let mut problems = Vec::new();
         for (_, archive) in self.archives_with_id(id) {
+            let was_read_back = || match (&evidence, expected.reference_unless_outdated()) {
+                (Some(evidence), Some(version)) => archive.confirms(evidence, file.fid, version) == Ok(true),
+                _ => false,
+            };
+            let needs_read = self.verifies_checksums && !was_restored && !was_read_back();
+            let depth = if needs_read { Depth::ChecksumWithoutRecall } else { Depth::Length };
+
             let findings = archive.verify(file.fid, &expected, depth, &self.control);
             if findings.iter().all(|finding| finding.result.is_ok()) {
                 return Ok(CopyCheck::Good);
@@ -179,9 +187,10 @@ impl Destinations {
         }
     }
 
-    fn expected_copy(&self, file: &Details) -> archive::Result<Expected> {
+    fn read_xattrs(&self, file: &Details) -> archive::Result<(Expected, Option<Evidence>)> {
         let opened = transfer::open(&self.mount, file.fid).or_cannot("open the file")?;
-        file_properties::expected_copy(&opened, file.fid, file.attributes.size)
+        let expected = file_properties::expected_copy(&opened, file.fid, file.attributes.size)?;
+        Ok((expected, Evidence::of_file(&opened).or_cannot("read the file's xattrs")?))
     }
 }
 
@@ -206,6 +215,11 @@ impl Archives for Destinations {
             }
         }
         checks
+    }
+
+    fn verification_hint(&self, archive: ArchiveId, size: u64) -> Option<&'static str> {
+        let would_read = self.verifies_checksums && self.archives_with_id(archive).next().is_some();
+        if would_read && size >= MIN_READ_BACK_BYTES { Some(read_back::HINT) } else { None }
     }
 
     fn find(&self, fid: Fid, archive: ArchiveId, file: &Attributes) -> Result<Option<StoredCopy>> {

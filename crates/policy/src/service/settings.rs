@@ -22,8 +22,8 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) fn open(config: &Config, lustre: &Lustre) -> Result<Self> {
         let mut archives = Destinations::open(&config.mount)?;
-        archives.verifies_checksums = config.verify_checksums;
         let releases = config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Release { .. }));
+        archives.verifies_checksums = config.verify_checksums && releases;
         if releases && archives.archives_with_id(ArchiveId::UNSPECIFIED).next().is_none() {
             tracing::warn!(
                 "copies are not checked before a release; if you use coordinatool-mover, add its \
