@@ -142,8 +142,8 @@ impl Engine {
             .collect();
 
         for id in untracked {
-            let reason = "the manager restarted and lost track of the command; the requested change remains \
-                          in effect, so check `ctool ha status`";
+            let reason = "the manager restarted and lost track of the command; the change may or may not have \
+                          happened, so check `ctool ha status`, and repeat the command if necessary";
             self.set_progress(id, failed(reason.to_owned()));
         }
     }

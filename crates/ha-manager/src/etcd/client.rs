@@ -40,8 +40,8 @@ pub(crate) enum EtcdWarning {
     Unreachable { member: String, cause: String },
     // etcd tells only its log why it has rejected a peer.
     #[error(
-        "etcd at {member} has no leader; check that most members run, and that it reaches them from the \
-         address of its host name (otherwise they log `does not match any of DNSNames`)"
+        "etcd at {member} has no leader; check that most members run, and that each member sends from the \
+         address of its host name (if not, the other members log `does not match any of DNSNames`)"
     )]
     NoLeader { member: String },
 }

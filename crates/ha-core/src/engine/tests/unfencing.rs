@@ -162,6 +162,23 @@ fn an_interrupted_power_on_delays_no_start() {
 }
 
 #[test]
+fn an_interrupted_power_on_is_not_shown_as_a_fencing() {
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    harness.hold.insert(DeviceAction::On);
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
+    harness.until("the device is called", |harness| !harness.held.is_empty());
+
+    let state = harness.engine.state().clone();
+    harness.held.clear();
+    harness.restart(state, LostState::No);
+    harness.run(Duration::from_secs(10));
+    assert_ne!(harness.host_status("h1").state, HostState::Fencing);
+    assert!(harness.status().alerts.iter().any(|alert| alert.text.contains("was fenced")));
+}
+
+#[test]
 fn a_slow_power_query_or_power_on_delays_no_start() {
     for action in [PowerCommand::Status, PowerCommand::On] {
         let mut harness = Harness::at_home(pair());

@@ -198,7 +198,7 @@ impl View<'_> {
             .fencing
             .runs()
             .get(id)
-            .is_some_and(|run| run.is_fence() && !self.is_retry_postponed(now, id, run));
+            .is_some_and(|run| run.may_power_off() && !self.is_retry_postponed(now, id, run));
         if self.is_fenced(id) && !is_fencing {
             alerts.push(self.fenced_alert(now, id, host));
         }

@@ -74,8 +74,7 @@ impl View<'_> {
     pub(crate) fn assess(&self, id: &HostId, now: Mono) -> Option<Assessment> {
         let host = self.hosts.get(id)?;
         // The fencing of a connected host lasts until the host has gone silent.
-        let is_fencing = if host.is_up() { PowerRun::may_power_off } else { PowerRun::is_fence };
-        let is_being_fenced = self.fencing.runs().get(id).is_some_and(is_fencing)
+        let is_being_fenced = self.fencing.runs().get(id).is_some_and(PowerRun::may_power_off)
             || (host.state == HostState::Fencing && self.fencing.of(id).awaited_silence.is_some());
         if host.is_up() {
             return Some(self.assess_connected(host, is_being_fenced, now));
