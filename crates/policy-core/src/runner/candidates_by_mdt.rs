@@ -14,6 +14,30 @@ use crate::ports::FileSystem;
 /// The queue of all files whose MDT is unknown, or does not matter.
 const SHARED: MdtIndex = MdtIndex(0);
 
+/// Returns the candidates so that the MDTs take turns, and each keeps its own order. Files of the same age are often in
+/// one directory, so a batch of them would keep only one MDT busy.
+///
+/// The last candidate stays last, because it can be the one that reaches `max_bytes`.
+pub(super) fn interleaved(
+    candidates: &[Candidate],
+    mdt_of: impl Fn(Fid) -> Option<MdtIndex>,
+) -> Vec<Candidate> {
+    let Some((last, others)) = candidates.split_last() else { return Vec::new() };
+    let mut by_sequence = BTreeMap::new();
+    let mut turns: BTreeMap<MdtIndex, usize> = BTreeMap::new();
+    let mut with_turns = Vec::with_capacity(others.len());
+    for candidate in others {
+        let fid = candidate.fid;
+        let mdt = *by_sequence.entry(fid.seq).or_insert_with(|| mdt_of(fid).unwrap_or(SHARED));
+        let turn = turns.entry(mdt).or_default();
+        with_turns.push((*turn, candidate));
+        *turn += 1;
+    }
+
+    with_turns.sort_by_key(|(turn, _)| *turn);
+    with_turns.into_iter().map(|(_, candidate)| *candidate).chain([*last]).collect()
+}
+
 #[derive(Debug)]
 pub(super) struct CandidatesByMdt {
     queues: Vec<(MdtIndex, CandidateQueue)>,
@@ -95,5 +119,18 @@ impl CandidatesByMdt {
             ready.pop();
         }
         ready
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mdts_take_turns() {
+        let candidate = |(sequence, oid)| Candidate::new(Default::default(), Fid::new(sequence, oid, 0), 0);
+        let oldest_first = [(1, 1), (1, 2), (3, 3), (2, 4), (2, 5), (2, 6)].map(candidate);
+        let ordered = interleaved(&oldest_first, |fid| Some(MdtIndex(fid.seq as u32 % 2)));
+        assert_eq!(Vec::from_iter(ordered.iter().map(|candidate| candidate.fid.oid)), [1, 4, 2, 5, 3, 6]);
     }
 }

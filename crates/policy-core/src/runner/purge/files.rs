@@ -14,6 +14,7 @@ use crate::ports::{Credentials, Error, Examined, Linking, Lookup, PurgeEvent, Re
 use crate::purge::Notice;
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
 use crate::runner::candidate_queue::CandidateQueue;
+use crate::runner::candidates_by_mdt::interleaved;
 use crate::runner::selection::{Candidate, Selection, fids_of};
 use crate::{Fid, Step};
 
@@ -169,8 +170,16 @@ impl Files {
 
         // A watermark rule is meant to leave files.
         run.results.add_selected(selected.amount, if goal.has_watermark() { None } else { selected.overdue });
+
+        // A watermark rule stops early, so it must take the oldest files first.
+        let candidates = if goal.has_watermark() {
+            CandidateQueue::new(&selected.candidates)
+        } else {
+            let mdt_of = |fid| run.context.ports.file_system.mdt_of(fid).ok();
+            CandidateQueue::new(&interleaved(&selected.candidates, mdt_of))
+        };
         self.round = Some(Round {
-            candidates: CandidateQueue::new(&selected.candidates),
+            candidates,
             used_by_earlier_rounds: selected.used_limits,
             allows_further_round: selected.allows_further_round,
         });
