@@ -55,6 +55,9 @@ struct Options {
     /// The number of files, in millions
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=4000))]
     millions: u32,
+    /// The number of synthetic files in each directory
+    #[arg(long, default_value_t = synthetic::FAN_OUT, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    per_directory: u32,
     /// Keep the directory trees here, and reuse them [default: a temporary directory]
     #[arg(long)]
     trees: Option<PathBuf>,
@@ -120,6 +123,7 @@ fn with_directory_tree(options: &Options) {
 }
 
 fn with_synthetic_files(options: &Options) {
+    synthetic::FILES_PER_DIRECTORY.set(options.per_directory).unwrap();
     let engine = Engine::new(options.postgresql);
     let files =
         Synthetic { has_references: options.parts == [Part::Catalog], ..Synthetic::new(options.files()) };

@@ -1,5 +1,6 @@
 //! Computed files with the attributes that Lustre has and a local tree lacks: FIDs, layouts and HSM states.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use coordinatool_policy_api::file::OstIndex;
@@ -13,8 +14,9 @@ use coordinatool_policy_core::ports::{Directory, FileSystem, Listed, Lookup, Res
 use harness::Random;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
 
-/// The entries of each directory other than the root.
+/// The entries of each directory other than the root, unless [`FILES_PER_DIRECTORY`] is set.
 pub const FAN_OUT: u32 = 100;
+pub static FILES_PER_DIRECTORY: OnceLock<u32> = OnceLock::new();
 pub const NOW: Timestamp = Timestamp(1_800_000_000);
 pub const FIRST_SEQUENCE: u64 = 0x2_0000_0400;
 const ROOT_SEQUENCE: u64 = 0x2_0000_0007;
@@ -69,10 +71,16 @@ impl Node {
             Self::Root => (Fid::default(), directory()),
             Self::Project(_) => (Self::Root.fid(), directory()),
             Self::Run(number) => (Self::Project(number / FAN_OUT).fid(), directory()),
-            Self::File(number) => (Self::Run(number / FAN_OUT).fid(), file_attributes(number, version)),
+            Self::File(number) => {
+                (Self::Run(number / files_per_directory()).fid(), file_attributes(number, version))
+            }
         };
         Entry { fid: self.fid(), parent, name: self.name().into_bytes(), attributes }
     }
+}
+
+fn files_per_directory() -> u32 {
+    FILES_PER_DIRECTORY.get().copied().unwrap_or(FAN_OUT)
 }
 
 /// Files are up to a year old and 16 GiB large. 90% are archived, and 20% have four stripes.
@@ -134,11 +142,12 @@ impl Synthetic {
     }
 
     fn children(&self, directory: Node) -> Vec<Node> {
-        let below = |number| number * FAN_OUT..(number + 1) * FAN_OUT;
+        let runs = self.files.div_ceil(files_per_directory());
+        let below = |number: u32, each: u32, total: u32| number * each..total.min((number + 1) * each);
         match directory {
-            Node::Root => (0..self.files / FAN_OUT / FAN_OUT).map(Node::Project).collect(),
-            Node::Project(number) => below(number).map(Node::Run).collect(),
-            Node::Run(number) => below(number).map(Node::File).collect(),
+            Node::Root => (0..runs.div_ceil(FAN_OUT)).map(Node::Project).collect(),
+            Node::Project(number) => below(number, FAN_OUT, runs).map(Node::Run).collect(),
+            Node::Run(number) => below(number, files_per_directory(), self.files).map(Node::File).collect(),
             Node::File(_) => Vec::new(),
         }
     }
