@@ -26,9 +26,9 @@ impl Engine {
     pub(super) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
         let view = self.view();
 
-        // Do not wait for a power query. Those of a script can replace each other without end, if a device is
-        // slow.
-        let run = self.fencing.runs().get(host).filter(|run| run.kind() != PowerKind::Query);
+        // Wait for a power query too. Its answer can be from before this boot, and must not become an off-proof for
+        // a host that has started resources since.
+        let run = self.fencing.runs().get(host);
         let has_run = run.is_some();
         let is_busy = run.is_some_and(|run| !run.is_harmless());
         if !view.may_act() || is_busy || !view.awaits_unfencing(host) {

@@ -179,8 +179,8 @@ fn an_interrupted_power_on_is_not_shown_as_a_fencing() {
 }
 
 #[test]
-fn a_slow_power_query_or_power_on_delays_no_start() {
-    for action in [PowerCommand::Status, PowerCommand::On] {
+fn a_joining_host_waits_for_a_power_query_but_not_for_a_power_on() {
+    for (action, starts) in [(PowerCommand::Status, false), (PowerCommand::On, true)] {
         let mut harness = Harness::at_home(pair());
         harness.crash("h1");
         harness.runs_on("h0", "h0");
@@ -191,8 +191,9 @@ fn a_slow_power_query_or_power_on_delays_no_start() {
 
         harness.boot("h1");
         harness.until("h1 is connected", |harness| harness.host_status("h1").state == HostState::Connected);
-        harness.submit(Command::Move { group: "pool1".into(), to: Some("h1".into()) }).unwrap();
+        let moved = harness.submit(Command::Move { group: "pool1".into(), to: Some("h1".into()) });
+        assert_eq!(moved.is_ok(), starts, "{action:?}");
         harness.run(Duration::from_secs(5));
-        assert!(harness.is_on("pool1", "h1"), "{action:?}: {:?}", harness.waits("pool1"));
+        assert_eq!(harness.is_on("pool1", "h1"), starts, "{action:?}: {:?}", harness.waits("pool1"));
     }
 }
