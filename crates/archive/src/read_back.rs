@@ -9,7 +9,8 @@ use std::io;
 use crate::reference::Xattrs;
 use crate::{Archive, Checksum, Control, CopyInfo, Destination, Error, Fid, Purpose, Result, Version};
 
-/// The hint with which an archive request asks the mover to read the copies back.
+/// The hint with which an archive request asks the mover to read the copies back. The HSM daemon leaves it out of
+/// the tags of its batches.
 pub const HINT: &str = "read_back=1";
 const XATTR: &str = "trusted.coordinatool.verified";
 

@@ -113,7 +113,7 @@ impl Volume for Disk {
     ) -> Result<Checksum> {
         let file = tree::with_read_permission(self, path, || open_copy(path)).map_err(failed)?;
 
-        // A check of a new copy must read the storage, and not what this host has cached while writing it.
+        // A check of a new copy must not get what this host has cached while writing it.
         if target.is_none() {
             let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
         }

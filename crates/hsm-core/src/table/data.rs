@@ -167,7 +167,7 @@ impl Table {
     }
 
     /// Returns the entry of the batch tag for this data. The tag is the data that movers receive, with
-    /// trailing NULs removed.
+    /// trailing NULs and the hint `read_back=1` removed.
     pub(crate) fn label(&self, id: DataId) -> DataId {
         let data = self.data.at(id);
         if data.label.is_none() { id } else { data.label }
@@ -211,7 +211,7 @@ impl Table {
     fn hold_batch_tag(&mut self, data: DataId, rewritten: DataId) -> DataId {
         // To get the tag, take the data that movers receive and remove its trailing NULs.
         let received = &self.data.at(if rewritten.is_none() { data } else { rewritten }).bytes;
-        let tag = without_nuls(received);
+        let tag = without_read_back_hint(without_nuls(received));
         if tag.len() < received.len() {
             let tag = tag.to_vec();
             return self.data.intern(&tag, false);
@@ -221,6 +221,15 @@ impl Table {
             self.data.add_reference(rewritten);
         }
         rewritten
+    }
+}
+
+/// The policy engine appends this hint for large files. It must neither split their batch, nor make one of them.
+fn without_read_back_hint(data: &[u8]) -> &[u8] {
+    match data.strip_suffix(b"read_back=1") {
+        Some([]) => &[],
+        Some([others @ .., b',']) => others,
+        _ => data,
     }
 }
 

@@ -303,3 +303,16 @@ fn all_requests_complete_with_more_tags_than_slots() {
     }
     assert_eq!(ended, 400);
 }
+
+#[test]
+fn the_hint_to_read_copies_back_is_no_part_of_a_tag() {
+    for (plain, hinted) in [("", "read_back=1"), ("tag=a", "tag=a,read_back=1")] {
+        let mut s = Session::with_numbered_movers(batched(10, Some(20), 1), 1);
+        s.recv(1, ANY);
+        let effects = s.lustre(vec![archive(1, hinted), archive(2, plain)]);
+
+        let sent = Vec::from_iter(list(&effects, 1).unwrap().items.iter().map(|item| item.data.to_vec()));
+        assert_eq!(sent, [hinted.as_bytes(), plain.as_bytes()]);
+        assert_eq!(hints(&mut s, 1, 0), [plain]);
+    }
+}
