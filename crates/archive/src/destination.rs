@@ -125,6 +125,11 @@ pub trait Destination: Send + Sync {
     /// later happens to the FID.
     fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()>;
 
+    /// Deletes what interrupted requests have left to be continued. Returns whether there was anything.
+    fn delete_partial_copies(&self) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Returns the current copy.
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>>;
 

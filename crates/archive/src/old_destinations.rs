@@ -259,6 +259,10 @@ impl Destination for ReadOnly {
         self.reject()
     }
 
+    fn delete_partial_copies(&self) -> Result<bool> {
+        self.reject()
+    }
+
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
         self.inner.stat(fid)
     }

@@ -7,17 +7,11 @@
 use std::io;
 
 use crate::reference::Xattrs;
-use crate::{Archive, Checksum, Control, CopyInfo, Destination, Error, Fid, Purpose, Result, Version};
+use crate::{
+    Archive, Checksum, Control, CopyInfo, Destination, Error, Fid, Finding, Purpose, Result, Version,
+};
 
-/// The hint with which an archive request asks the mover to read the copies back. The HSM daemon leaves it out of
-/// the tags of its batches.
-pub const HINT: &str = "read_back=1";
 const XATTR: &str = "trusted.coordinatool.verified";
-
-/// Returns whether the data of a request has [`HINT`].
-pub fn is_requested(data: &[u8]) -> bool {
-    data.split(|byte| [b',', 0].contains(byte)).any(|hint| hint == HINT.as_bytes())
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Evidence(Vec<u8>);
@@ -90,12 +84,20 @@ impl Archive {
         Ok(None)
     }
 
-    /// Returns whether the copies of `version` were read back, and have not changed since.
-    pub fn confirms(&self, evidence: &Evidence, fid: Fid, version: Version) -> Result<bool> {
+    /// Returns whether the copies that [`Self::verify`] has found were read back as `version`, and have not changed since.
+    pub fn confirms(
+        &self,
+        evidence: &Evidence,
+        fid: Fid,
+        version: Version,
+        found: &[Finding],
+    ) -> Result<bool> {
         let mut revisions = Vec::new();
-        for destination in self.destinations() {
-            let Some(copy) = copy_of(&**destination, fid, version)? else { return Ok(false) };
-            let Some(revision) = destination.revision(&copy)? else { return Ok(false) };
+        for (destination, finding) in self.destinations().iter().zip(found) {
+            let Some(copy) = finding.result.as_ref().ok().filter(|copy| holds(copy, version)) else {
+                return Ok(false);
+            };
+            let Some(revision) = destination.revision(copy)? else { return Ok(false) };
             revisions.push(revision);
         }
         Ok(Evidence::new(fid, version, &revisions) == *evidence)
@@ -104,5 +106,9 @@ impl Archive {
 
 fn copy_of(destination: &dyn Destination, fid: Fid, version: Version) -> Result<Option<CopyInfo>> {
     let found = destination.find(fid, Some(version), Purpose::Inspect)?;
-    Ok(found.filter(|copy| copy.version == Some(version) && copy.attributes.size == version.size))
+    Ok(found.filter(|copy| holds(copy, version)))
+}
+
+fn holds(copy: &CopyInfo, version: Version) -> bool {
+    copy.version == Some(version) && copy.attributes.size == version.size
 }

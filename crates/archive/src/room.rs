@@ -65,7 +65,8 @@ impl Shortage {
 }
 
 impl Archive {
-    /// Stores a copy in one destination. If that is full, deletes the oldest copies in its trash.
+    /// Stores a copy in one destination. If that is full, deletes its partial copies, and then the oldest copies in
+    /// its trash.
     pub(crate) fn store_making_room(&self, index: usize, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         self.retry_making_room(
             index,
@@ -134,7 +135,14 @@ impl Archive {
             }
         };
 
+        // The request of a partial copy may never come again, for example if its file was deleted.
         let name = self.destinations()[index].name();
+        match self.destinations()[index].delete_partial_copies() {
+            Ok(true) => return true,
+            Ok(false) => {}
+            Err(error) => tracing::warn!("{error}"),
+        }
+
         match self.delete_oldest(index, &mut oldest[index], needed_bytes) {
             // The other requests may have freed the rest of the trash.
             Ok(0) => has_waited,

@@ -188,6 +188,12 @@ impl Kind {
 /// Identifies a failed operation by file, request kind and archive id.
 pub type Target = (Fid, Kind, u32);
 
+/// Strips the trailing NULs of a request's data. Robinhood appends one, and the C client pads the data with them.
+pub fn without_nuls(data: &[u8]) -> &[u8] {
+    let end = data.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+    &data[..end]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,6 +16,7 @@ pub mod failover;
 pub mod index;
 pub mod lustre_call;
 pub mod message;
+pub mod read_back;
 pub mod recall;
 pub mod reconcile;
 pub mod report;

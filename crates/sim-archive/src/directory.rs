@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use coordinatool_archive::posix::{Format, NewFile, Stat, Volume};
 use coordinatool_archive::reference::Xattrs;
 use coordinatool_archive::transfer::{ErrorMapper, Segments};
-use coordinatool_archive::{Attributes, Checksum, Control, CopyInfo, Fid, NewCopy, Result, Space};
+use coordinatool_archive::{Attributes, Checksum, Control, Fid, NewCopy, Result, Space};
 use rustix::io::Errno;
 
 use super::data::Port;
@@ -298,12 +298,13 @@ impl Volume for Port {
     fn read_copy(
         &self,
         path: &Path,
-        copy: &CopyInfo,
+        size: u64,
+        _recorded: Option<Checksum>,
         target: Option<&File>,
         _failed: ErrorMapper<'_>,
         _control: &Control,
     ) -> Result<Checksum> {
-        Port::read_copy(self, text(path), copy.attributes.size, target)
+        Port::read_copy(self, text(path), size, target)
     }
 
     fn create(&self, path: &Path) -> io::Result<UnsyncedFile> {

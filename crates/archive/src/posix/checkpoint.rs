@@ -16,10 +16,10 @@ use crate::{Checksum, DataVersion, Metadata};
 pub(super) const MAX_BYTES: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Checkpoint {
-    pub content: Content,
-    pub copied: Copied,
-    pub writer: Writer,
+pub struct Checkpoint {
+    pub(super) content: Content,
+    pub(super) copied: Copied,
+    pub(super) writer: Writer,
 }
 
 /// Identifies the version of the Lustre file that is being copied.
@@ -91,7 +91,7 @@ fn own_pid_space() -> Option<&'static str> {
 
 impl Checkpoint {
     /// Returns `None` for another format, and for a checkpoint that a crash has left incomplete.
-    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
         let (line, seal) = str::from_utf8(bytes).ok()?.trim_end().rsplit_once(' ')?;
         if seal.parse() != Ok(Checksum::of(line.as_bytes())) {
             return None;

@@ -17,7 +17,7 @@ use super::{Options, tree};
 use crate::reference::Xattrs;
 use crate::sys::FileSystemKind;
 use crate::transfer::{ErrorMapper, Segments, Source, lustre_read_error};
-use crate::{Checksum, Control, CopyInfo, NewCopy, Result, Space};
+use crate::{Checksum, Control, NewCopy, Result, Space};
 
 /// The files are private, because they hold the data, names and xattrs of all users' files.
 const FILE_MODE: u32 = 0o600;
@@ -106,7 +106,8 @@ impl Volume for Disk {
     fn read_copy(
         &self,
         path: &Path,
-        copy: &CopyInfo,
+        size: u64,
+        recorded: Option<Checksum>,
         target: Option<&File>,
         failed: ErrorMapper<'_>,
         control: &Control,
@@ -118,16 +119,14 @@ impl Volume for Disk {
             let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
         }
 
-        let recorded = copy.version.map(|version| version.checksum);
-        let checksum =
-            self.source(&file, copy.attributes.size, failed).read_copy(recorded, target, control)?;
+        let checksum = self.source(&file, size, failed).read_copy(recorded, target, control)?;
 
         // Drop the copy from the page cache. A copy that seems damaged is read a second time, and that read
         // must not return the cached bytes.
         let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
 
         // The read skips holes, and mistakes a truncated end for a hole. So check the length too.
-        if file.metadata().map_err(failed)?.len() < copy.attributes.size {
+        if file.metadata().map_err(failed)?.len() < size {
             return Err(failed(io::ErrorKind::UnexpectedEof.into()));
         }
         Ok(checksum)

@@ -30,11 +30,12 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 
 use self::attempt::{Attempt, abort_attempts, delete_interrupted};
+pub use self::checkpoint::Checkpoint;
 pub use self::disk::Disk;
 use self::inspect::{DamagedRecord, inspect, read_part};
 use self::trash::Bin;
 pub use self::tree::{Format, InvalidFormat};
-use self::tree::{LAYOUT, RECORD, if_exists, with_suffix};
+use self::tree::{LAYOUT, NewParents, RECORD, if_exists, with_suffix};
 pub use self::volume::{NewFile, Stat, Volume};
 use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS};
 use crate::{
@@ -297,7 +298,7 @@ impl<V: Volume> Posix<V> {
     }
 
     fn create_parents(&self, path: &Path) -> io::Result<()> {
-        if tree::create_parents(&self.volume, &self.root, path)? {
+        if tree::create_parents(&self.volume, &self.root, path)? != NewParents::None {
             self.volume.note_new_parents(&self.root, path);
         }
         Ok(())
@@ -443,13 +444,13 @@ impl<V: Volume> Destination for Posix<V> {
     }
 
     fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()> {
-        match Attempt::run(self, new, control) {
-            // The request of a partial copy may never come again, for example if its file was deleted.
-            Err(Error::Full(_)) if delete_interrupted(self).unwrap_or(false) => {
-                Attempt::run(self, new, control)
-            }
-            result => result,
-        }
+        Attempt::run(self, new, control)
+    }
+
+    fn delete_partial_copies(&self) -> Result<bool> {
+        delete_interrupted(self).map_err(|error| {
+            Error::destination(format_args!("delete the partial copies in {}", self.name), error)
+        })
     }
 
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
@@ -531,7 +532,8 @@ impl<V: Volume> Destination for Posix<V> {
             }
             _ => Error::destination(format_args!("read {location}"), error),
         };
-        self.volume.read_copy(&self.path_of(copy), copy, target, &failed, control)
+        let recorded = copy.version.map(|version| version.checksum);
+        self.volume.read_copy(&self.path_of(copy), copy.attributes.size, recorded, target, &failed, control)
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {

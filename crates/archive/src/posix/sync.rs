@@ -10,7 +10,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use super::tree;
+use super::trash::TRASH;
+use super::{MARKER, tree};
 use crate::sys::{self, FileSystemKind};
 
 /// If at least this many requests sync at the same time, they share one `syncfs`. For fewer requests, `fsync`
@@ -24,9 +25,8 @@ pub(super) struct Syncer {
     callers: AtomicUsize,
     file_system_syncs: Group,
     root_syncs: Group,
-    /// The directories directly below the root that are durable, because the root was synced after their
-    /// creation. The directory formats use at most 65,536 such directories.
-    durable_top_directories: Mutex<HashSet<PathBuf>>,
+    /// The [permanent](is_permanent) directories whose names are durable, up to the root.
+    durable_directories: Mutex<HashSet<PathBuf>>,
 }
 
 impl Syncer {
@@ -51,19 +51,16 @@ impl Syncer {
         self.as_caller(|shares_syncfs| match &parents[..] {
             [] => Ok(()),
             [parent, ..] if shares_syncfs => self.sync_all_changes(parent),
-            [root] => self.sync_root(root),
-            [below_root @ .., root] => {
-                below_root.iter().try_for_each(|directory| fsync(&File::open(directory)?))?;
-                self.sync_entry_in_root(root, below_root[below_root.len() - 1])
-            }
+            _ => self.sync_up_to_durable(root, &parents),
         })
     }
 
-    /// Call this after creating directories for `path`. The top directory may have been deleted and created
-    /// again, so it no longer counts as durable.
+    /// Call this after creating directories for `path`. They may have been deleted and created again, so they no
+    /// longer count as durable.
     pub(super) fn note_new_parents(&self, root: &Path, path: &Path) {
-        if let [.., top_directory, _root] = tree::parents(root, path)[..] {
-            self.durable_top_directories.lock().remove(top_directory);
+        let mut durable = self.durable_directories.lock();
+        for directory in tree::parents(root, path) {
+            durable.remove(directory);
         }
     }
 
@@ -83,13 +80,23 @@ impl Syncer {
         sys::check_write_back(&directory)
     }
 
-    fn sync_entry_in_root(&self, root: &Path, top_directory: &Path) -> io::Result<()> {
-        if self.durable_top_directories.lock().contains(top_directory) {
-            return Ok(());
+    /// Syncs `directories`, each of which is in the next one, until it has synced one whose own name is durable.
+    fn sync_up_to_durable(&self, root: &Path, directories: &[&Path]) -> io::Result<()> {
+        let mut synced = Vec::new();
+        for directory in directories.iter().copied() {
+            if directory == root {
+                self.sync_root(root)?;
+                break;
+            }
+            fsync(&File::open(directory)?)?;
+            if self.durable_directories.lock().contains(directory) {
+                break;
+            }
+            synced.push(directory);
         }
 
-        self.sync_root(root)?;
-        self.durable_top_directories.lock().insert(top_directory.to_owned());
+        let permanent = synced.into_iter().filter(|directory| is_permanent(root, directory));
+        self.durable_directories.lock().extend(permanent.map(Path::to_owned));
         Ok(())
     }
 
@@ -100,6 +107,13 @@ impl Syncer {
         });
         Ok(synced?)
     }
+}
+
+/// Returns whether no mover ever deletes a directory. That holds for the at most 65,536 directly below the root, and
+/// for the trash with its 256 groups.
+fn is_permanent(root: &Path, directory: &Path) -> bool {
+    let trash = root.join(MARKER).join(TRASH);
+    directory == trash || directory.parent().is_some_and(|parent| parent == root || parent == trash)
 }
 
 fn sync_file_system(file: &File) -> Result<(), Errno> {

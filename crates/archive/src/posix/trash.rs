@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use super::inspect::{DamagedRecord, without_record};
-use super::tree::{self, DATA, LAYOUT, PARTS, RECORD, if_exists, with_suffix};
+use super::tree::{self, DATA, LAYOUT, NewParents, PARTS, RECORD, if_exists, with_suffix};
 use super::{MARKER, Posix, Volume};
 use crate::selection::may_hold;
 use crate::{CopyInfo, Error, Fid, Result, Trashed, Version};
 
+/// The directory of [`Bin::Trash`].
+pub(super) const TRASH: &str = "trash";
 /// The number of directories in each [`Bin`]. It is part of the format, because all movers must look for a
 /// FID in the same directory.
 const GROUPS: u32 = 256;
@@ -40,7 +42,7 @@ pub(super) struct BinFile {
 impl<V: Volume> Posix<V> {
     fn bin_directory(&self, bin: Bin) -> PathBuf {
         let name = match bin {
-            Bin::Trash => "trash",
+            Bin::Trash => TRASH,
             Bin::Displaced => "displaced",
         };
         self.root.join(format!("{MARKER}/{name}"))
@@ -115,8 +117,9 @@ impl<V: Volume> Posix<V> {
 
             // Sync the directory before adding the copy. Otherwise a power loss could leave the copy in an
             // unreachable directory. The record goes first, because the next copy at `path` would overwrite it.
-            let added = tree::create_parents(&self.volume, &self.root.join(MARKER), &entry)
-                .and_then(|_| self.sync_parents(&entry))
+            let added = self
+                .create_directory_of(&entry)
+                .and_then(|()| self.sync_parents(&entry))
                 .and_then(|()| add_if_possible(RECORD))
                 .and_then(|()| rename_or_link(&self.volume, path, &entry));
             let was_directory_deleted = if_exists(added)?.is_none();
@@ -132,6 +135,14 @@ impl<V: Volume> Posix<V> {
             io::ErrorKind::NotFound,
             "the trash directory was deleted again after each attempt to create it",
         ))
+    }
+
+    fn create_directory_of(&self, entry: &Path) -> io::Result<()> {
+        // The file's own directory is usually new, and never counts as durable.
+        if tree::create_parents(&self.volume, &self.root.join(MARKER), entry)? == NewParents::Several {
+            self.volume.note_new_parents(&self.root, entry);
+        }
+        Ok(())
     }
 
     pub(super) fn visit_trashed_files(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {

@@ -93,19 +93,27 @@ pub(super) fn parents<'a>(root: &Path, path: &'a Path) -> Vec<&'a Path> {
     path.ancestors().skip(1).take_while(|parent| parent.starts_with(root)).collect()
 }
 
-/// Creates the parent directories of `path`, and returns whether any was missing. Never creates `root`
-/// itself, which is missing if the archive is not mounted.
-pub(super) fn create_parents(volume: &impl Volume, root: &Path, path: &Path) -> io::Result<bool> {
+/// The parent directories of a path that were missing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NewParents {
+    None,
+    OnlyDirect,
+    Several,
+}
+
+/// Creates the parent directories of `path`. Never creates `root` itself, which is missing if the archive is not
+/// mounted.
+pub(super) fn create_parents(volume: &impl Volume, root: &Path, path: &Path) -> io::Result<NewParents> {
     let parents = parents(root, path);
-    let [parent, .., _root] = parents[..] else { return Ok(false) };
+    let [parent, .., _root] = parents[..] else { return Ok(NewParents::None) };
 
     // Try to create only the direct parent first. That is enough unless a directory above it is missing too.
     match volume.mkdir(parent) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
+        Ok(()) => Ok(NewParents::OnlyDirect),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(NewParents::None),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             parents.into_iter().rev().skip(1).try_for_each(|parent| create_directory(volume, parent))?;
-            Ok(true)
+            Ok(NewParents::Several)
         }
         Err(error) => Err(error),
     }

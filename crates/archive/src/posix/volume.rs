@@ -13,7 +13,7 @@ use std::time::SystemTime;
 
 use crate::reference::Xattrs;
 use crate::transfer::{ErrorMapper, Segments};
-use crate::{Attributes, Checksum, Control, CopyInfo, NewCopy, Result, Space};
+use crate::{Attributes, Checksum, Control, NewCopy, Result, Space};
 
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -106,12 +106,13 @@ pub trait Volume: Send + Sync {
     /// Gives access to the xattrs of a file without opening it, which could recall it from tape.
     fn xattrs<'a>(&'a self, path: &'a Path) -> impl Xattrs;
 
-    /// Reads the copy at `path`, as [`Destination::read`](crate::Destination::read) describes. If it is shorter
-    /// than `copy` states, `failed` gets the error `UnexpectedEof`.
+    /// Reads the copy at `path`, as [`Destination::read`](crate::Destination::read) describes. `recorded` is
+    /// the checksum that it should have. If it is shorter than `size`, `failed` gets the error `UnexpectedEof`.
     fn read_copy(
         &self,
         path: &Path,
-        copy: &CopyInfo,
+        size: u64,
+        recorded: Option<Checksum>,
         target: Option<&File>,
         failed: ErrorMapper<'_>,
         control: &Control,

@@ -158,6 +158,30 @@ fn a_first_copy_is_durable_after_three_syncs_unless_its_directory_is_new() {
 }
 
 #[test]
+fn a_remove_syncs_the_directories_above_its_entry_only_while_they_are_new() {
+    let site = site_on(FileSystemKind::Other, Format::V2, true);
+    let trash = site.root(0).join(MARKER).join("trash");
+    let remove = || {
+        site.store(b"one");
+        let syncs = count_syncs(|| site.archive.remove(FID).unwrap());
+
+        let entry = &site.roots[0].trashed(FID).unwrap()[0];
+        let outcomes =
+            DISK.with_borrow(|disk| disk.as_ref().unwrap().outcomes(Path::new(&entry.copy.location)));
+        assert!(!outcomes.contains(MISSING) && !outcomes.contains(TORN), "{outcomes:?}");
+        site.roots[0].delete(entry).unwrap();
+        syncs
+    };
+    assert_eq!(remove(), 8);
+    assert_eq!(remove(), 5);
+
+    // An administrator has deleted the trash.
+    fs::remove_dir_all(&trash).unwrap();
+    settle(trash.parent().unwrap());
+    assert_eq!(remove(), 8);
+}
+
+#[test]
 fn a_first_copy_on_nfs_takes_at_most_three_syncs_in_either_format() {
     for format in [Format::V1, Format::V2] {
         for (xattrs, syncs) in [(true, 2), (false, 3)] {

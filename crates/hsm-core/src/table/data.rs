@@ -2,10 +2,10 @@
 //! it.
 
 use coordinatool_hsm_protocol::index::{Index, near};
+use coordinatool_hsm_protocol::read_back;
 use smallvec::SmallVec;
 
 use super::Table;
-use super::hints::without_nuls;
 use crate::ids::{DataId, Handle, HostId, HostSetId, Id};
 
 /// The number of entries per allocation.
@@ -209,9 +209,10 @@ impl Table {
     /// Returns the entry of the batch tag for `data`, and takes a reference to it. Returns `NONE` if `data`
     /// is its own tag: an entry that held a reference to itself would never be freed.
     fn hold_batch_tag(&mut self, data: DataId, rewritten: DataId) -> DataId {
-        // To get the tag, take the data that movers receive and remove its trailing NULs.
+        // The tag is the data that movers receive. The policy engine's hint for large files must neither split their
+        // batch, nor make one of them.
         let received = &self.data.at(if rewritten.is_none() { data } else { rewritten }).bytes;
-        let tag = without_read_back_hint(without_nuls(received));
+        let tag = read_back::other_hints(received);
         if tag.len() < received.len() {
             let tag = tag.to_vec();
             return self.data.intern(&tag, false);
@@ -221,15 +222,6 @@ impl Table {
             self.data.add_reference(rewritten);
         }
         rewritten
-    }
-}
-
-/// The policy engine appends this hint for large files. It must neither split their batch, nor make one of them.
-fn without_read_back_hint(data: &[u8]) -> &[u8] {
-    match data.strip_suffix(b"read_back=1") {
-        Some([]) => &[],
-        Some([others @ .., b',']) => others,
-        _ => data,
     }
 }
 

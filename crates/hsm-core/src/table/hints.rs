@@ -2,17 +2,13 @@
 
 use std::ops::Range;
 
+pub(crate) use coordinatool_hsm_protocol::action::without_nuls;
+
 use crate::config::{HostChoice, HostMapping};
 
 /// Computes the djb2 hash like the C coordinatool 0.4: with signed characters and 64 bits.
 pub(super) fn djb2(bytes: &[u8]) -> u64 {
     bytes.iter().fold(5381u64, |hash, &byte| hash.wrapping_mul(33).wrapping_add(i64::from(byte as i8) as u64))
-}
-
-/// Strips trailing NULs. Robinhood appends one, and the C client pads the data with them.
-pub(crate) fn without_nuls(data: &[u8]) -> &[u8] {
-    let end = data.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-    &data[..end]
 }
 
 fn is_word(byte: u8) -> bool {

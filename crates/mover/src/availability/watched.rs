@@ -109,6 +109,10 @@ impl Destination for Watched {
         self.call(|inner| inner.store(new, control))
     }
 
+    fn delete_partial_copies(&self) -> Result<bool> {
+        self.call(|inner| inner.delete_partial_copies())
+    }
+
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
         self.call(|inner| inner.stat(fid))
     }

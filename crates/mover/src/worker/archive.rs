@@ -1,10 +1,10 @@
 //! ARCHIVE. It always copies the whole file, because a checksum cannot be updated for an extent.
 
-use coordinatool_archive::read_back;
 use coordinatool_archive::reference::store_and_refer;
 use coordinatool_archive::transfer::checksum;
 use coordinatool_archive::{Archive, DataVersion, Error, Metadata, Result, Version};
 use coordinatool_destinations::file_properties::LustreResult;
+use coordinatool_hsm_protocol::read_back;
 use coordinatool_lustre::attributes;
 use coordinatool_mover_link::guards::HsmFile;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_RELEASED};

@@ -7,12 +7,13 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use coordinatool_archive::read_back::{self, Evidence};
+use coordinatool_archive::read_back::Evidence;
 use coordinatool_archive::{
     self as archive, Archive, Control, CopyInfo, Depth, Expected, Generation, Origin, RangeHasher,
 };
 use coordinatool_cli_common::parallel::parallel_map;
 use coordinatool_destinations::file_properties::{self, LustreResult};
+use coordinatool_hsm_protocol::read_back;
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::transfer;
 use coordinatool_policy_api::time::Timestamp;
@@ -163,14 +164,11 @@ impl Destinations {
 
         let mut problems = Vec::new();
         for (_, archive) in self.archives_with_id(id) {
-            let was_read_back = || match (&evidence, expected.reference_unless_outdated()) {
-                (Some(evidence), Some(version)) => archive.confirms(evidence, file.fid, version) == Ok(true),
-                _ => false,
+            let findings = if self.verifies_checksums && !was_restored {
+                self.verify_unless_read_back(archive, file.fid, &expected, evidence.as_ref())
+            } else {
+                archive.verify(file.fid, &expected, Depth::Length, &self.control)
             };
-            let needs_read = self.verifies_checksums && !was_restored && !was_read_back();
-            let depth = if needs_read { Depth::ChecksumWithoutRecall } else { Depth::Length };
-
-            let findings = archive.verify(file.fid, &expected, depth, &self.control);
             if findings.iter().all(|finding| finding.result.is_ok()) {
                 return Ok(CopyCheck::Good);
             }
@@ -185,6 +183,22 @@ impl Destinations {
         } else {
             Err(Error::Archive(text))
         }
+    }
+
+    fn verify_unless_read_back(
+        &self,
+        archive: &Archive,
+        fid: Fid,
+        expected: &Expected,
+        evidence: Option<&Evidence>,
+    ) -> Vec<archive::Finding> {
+        if let Some((evidence, version)) = evidence.zip(expected.reference_unless_outdated()) {
+            let findings = archive.verify(fid, expected, Depth::Length, &self.control);
+            if archive.confirms(evidence, fid, version, &findings) == Ok(true) {
+                return findings;
+            }
+        }
+        archive.verify(fid, expected, Depth::ChecksumWithoutRecall, &self.control)
     }
 
     fn read_xattrs(&self, file: &Details) -> archive::Result<(Expected, Option<Evidence>)> {

@@ -8,23 +8,23 @@
 //! A copy has up to three *parts*, each a file: the data, the Lustre layout, and the *record*, which holds
 //! the checksum and the version. A copy is *published* by moving its parts to their final paths.
 
+mod continuation;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use super::checkpoint::{self, Checkpoint, Content, Writer};
-use super::inspect::{DamagedRecord, without_record};
+pub(super) use self::continuation::delete_interrupted;
+use super::checkpoint::Checkpoint;
+use super::inspect::DamagedRecord;
 use super::record::{self, Identity, Record};
 use super::trash::Bin;
 use super::tree::{self, DATA, LAYOUT, OWNER_READ, RECORD, if_exists, with_suffix};
-use super::{NewFile, Posix, STAGING_DIRECTORIES, Stat, Volume};
+use super::{NewFile, Posix, Volume};
 use crate::reference::XATTR_NAMESPACE;
-use crate::transfer::{Copied, ErrorMapper, Segments, segment_bytes};
-use crate::{
-    Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, Generation, Metadata, NewCopy, Result,
-    Version,
-};
+use crate::transfer::ErrorMapper;
+use crate::{Adopt, Control, Destination, Error, Fid, Metadata, NewCopy, Result, Version};
 
 const NEW: &str = ".new";
 const CHECKPOINT: &str = ".checkpoint";
@@ -89,100 +89,6 @@ impl<'a, V: Volume> Attempt<'a, V> {
         self.posix.probe(Adopt::IfItHoldsCopies)?;
         tree::create_directory(&self.posix.volume, &self.posix.staging(self.fid)).map_err(failed)?;
         self.create(DATA).map_err(failed)
-    }
-
-    /// Makes the staged data of an interrupted attempt this attempt's own, if it belongs to the same version of the
-    /// file. Of several attempts that try this, the rename succeeds for only one.
-    fn take_over_partial_copy(&mut self, metadata: &Metadata) -> io::Result<Option<V::File>> {
-        let Self { posix, fid, .. } = *self;
-        if metadata.attributes.size <= segment_bytes(posix.options.chunk_bytes) {
-            return Ok(None);
-        }
-
-        for other in attempts_for(posix, fid)? {
-            let Some(found) = checkpoint_of_stopped(&posix.volume, &other) else { continue };
-            if Some(found.content) != Content::of(metadata) {
-                continue;
-            }
-
-            let staged = self.staged(NEW, DATA);
-            if if_exists(posix.volume.rename(&with_suffix(&other, NEW), &staged))?.is_none() {
-                continue;
-            }
-            self.staged_parts.push(DATA);
-            let data = posix.volume.reopen(&staged, found.copied.bytes)?;
-            self.save_checkpoint(Checkpoint { writer: Writer::this_process(), ..found });
-            return Ok(Some(data));
-        }
-        Ok(None)
-    }
-
-    /// Copies the data that is still missing. If the request is interrupted, the staged data stays for the next
-    /// attempt.
-    fn fill(
-        &mut self,
-        mut data: V::File,
-        new: &NewCopy<'_>,
-        failed: ErrorMapper<'_>,
-        control: &Control,
-    ) -> Result<(V::File, Checksum)> {
-        let volume = &self.posix.volume;
-        let result = self.start_of_missing_data(failed, control).and_then(|start| {
-            let on_durable = &mut |copied| {
-                if let Some(content) = Content::of(new.metadata) {
-                    self.save_checkpoint(Checkpoint { content, copied, writer: Writer::this_process() });
-                }
-            };
-            volume.fill(&mut data, Segments { start, on_durable }, new, failed, control)
-        });
-
-        match (result, self.checkpoint.take()) {
-            (Ok(checksum), None) => Ok((data, checksum)),
-            // The data is about to get the owner and mode of its file, and could then not be continued.
-            (Ok(checksum), Some(_)) => {
-                if_exists(volume.unlink(&self.staged(CHECKPOINT, ""))).map_err(failed)?;
-                Ok((data, checksum))
-            }
-            (Err(Error::Cancelled), Some(checkpoint)) if control.is_interrupted() => {
-                drop(data);
-                self.save_checkpoint(Checkpoint { writer: Writer::Stopped, ..checkpoint });
-                self.staged_parts.clear();
-                Err(Error::Cancelled)
-            }
-            (Err(error), _) => Err(error),
-        }
-    }
-
-    /// Reads the data that an earlier attempt has staged, and discards it if it is damaged. Nobody has had that file
-    /// open in between, so a server could have lost its writes without reporting that.
-    fn start_of_missing_data(&self, failed: ErrorMapper<'_>, control: &Control) -> Result<Copied> {
-        let Some(Checkpoint { copied, .. }) = self.checkpoint else { return Ok(Copied::NOTHING) };
-        let Self { posix, fid, .. } = *self;
-        let path = self.staged(NEW, DATA);
-
-        let version =
-            Version { generation: Generation(0), size: copied.bytes, checksum: copied.checksum, mtime: 0 };
-        let mut staged = CopyInfo { version: Some(version), ..without_record(fid, &path, &Stat::default()) };
-        staged.attributes.size = copied.bytes;
-        if posix.volume.read_copy(&path, &staged, None, failed, control)? == copied.checksum {
-            tracing::info!("continuing the copy of {fid} in {} after {} bytes", posix.name, copied.bytes);
-            return Ok(copied);
-        }
-
-        tracing::warn!("the partial copy of {fid} in {} is damaged, so the copy begins again", posix.name);
-        posix.volume.reopen(&path, 0).map_err(failed)?;
-        Ok(Copied::NOTHING)
-    }
-
-    /// Neither an error nor a lost checkpoint harms the copy, so the file is not synced.
-    fn save_checkpoint(&mut self, checkpoint: Checkpoint) {
-        let volume = &self.posix.volume;
-        let path = self.staged(CHECKPOINT, "");
-        let saved = if_exists(volume.unlink(&path))
-            .and_then(|_| volume.create(&path))
-            .and_then(|mut file| file.write(checkpoint.to_string().as_bytes()));
-        self.warn_on_error("store the checkpoint", saved);
-        self.checkpoint = Some(checkpoint);
     }
 
     /// Makes the staged copy the file's current copy, durably. An earlier copy is set aside, in whichever of
@@ -392,29 +298,6 @@ pub(super) fn abort_attempts(posix: &Posix<impl Volume>, fid: Fid, keep: Option<
     let attempts = attempts_for(posix, fid)?;
     let mut others = attempts.iter().filter(|name_prefix| keep != Some(name_prefix.as_path()));
     others.try_for_each(|name_prefix| delete_staged(&posix.volume, name_prefix))
-}
-
-/// Deletes the partial copies of all files that nobody is writing. Returns whether there was one.
-pub(super) fn delete_interrupted(posix: &Posix<impl Volume>) -> io::Result<bool> {
-    let mut has_deleted = false;
-    for directory in (0..STAGING_DIRECTORIES).map(|index| posix.staging_directory(index)) {
-        for name in tree::names(&posix.volume, &directory)? {
-            let Some(name_prefix) = name.strip_suffix(CHECKPOINT).map(|name| directory.join(name)) else {
-                continue;
-            };
-            if checkpoint_of_stopped(&posix.volume, &name_prefix).is_some() {
-                delete_staged(&posix.volume, &name_prefix)?;
-                has_deleted = true;
-            }
-        }
-    }
-    Ok(has_deleted)
-}
-
-/// Returns the checkpoint of an attempt, if it can be read and its writer has stopped.
-fn checkpoint_of_stopped(volume: &impl Volume, name_prefix: &Path) -> Option<Checkpoint> {
-    let bytes = volume.read(&with_suffix(name_prefix, CHECKPOINT), checkpoint::MAX_BYTES).ok()?;
-    Checkpoint::parse(&bytes).filter(|checkpoint| checkpoint.writer.has_stopped())
 }
 
 /// Returns the `name_prefix` of each attempt that has staged files for `fid`.
