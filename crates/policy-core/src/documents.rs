@@ -122,6 +122,8 @@ pub struct IndexerState {
     pub refreshed: u64,
     /// Why the last unreadable file or directory could not be read.
     pub last_error: Option<String>,
+    /// The listing of directories waits for a server that does not respond.
+    pub is_scan_stalled: bool,
     /// All changes since this time have been queued for the catalogs. An older version of the engine, which
     /// writes no catalogs, drops this field.
     pub queues_for_catalogs_since: Option<Timestamp>,

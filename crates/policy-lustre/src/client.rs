@@ -22,6 +22,7 @@ use rustix::io::Errno;
 use crate::attributes::PROJECT_XATTR;
 use crate::errors::{IoResultExt, unknown_format};
 use crate::formats::file_info::FileInfo;
+use crate::patient_walk::PatientWalks;
 use crate::per_mdt::Mdts;
 use crate::recent_batches::RecentBatches;
 
@@ -42,6 +43,7 @@ pub struct Lustre {
     /// See [`Self::with_patience`].
     pub(crate) patience: Duration,
     pub(crate) known_mdts: Arc<Mdts>,
+    pub(crate) walks: Arc<PatientWalks>,
     pub(crate) recent_batches: Arc<RecentBatches>,
     /// Lustre 2.15 and later.
     pub(crate) has_project_xattr: bool,
@@ -85,6 +87,7 @@ impl Lustre {
             thread_scope: Scope::Total,
             patience: Duration::MAX,
             known_mdts: Arc::default(),
+            walks: Arc::default(),
             recent_batches: Arc::default(),
             has_project_xattr,
             caches_xattrs,

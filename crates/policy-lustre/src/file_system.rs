@@ -25,7 +25,7 @@ use crate::formats::statfs;
 use crate::locate::{Located, Locator};
 use crate::names::{Names, is_internal};
 use crate::quarantine::place_of;
-use crate::walk::{self, Tree};
+use crate::walk::Tree;
 
 impl FileSystem for Lustre {
     fn root(&self) -> Fid {
@@ -37,7 +37,7 @@ impl FileSystem for Lustre {
         directories: &[Fid],
         sink: &mut dyn FnMut(Vec<Listed>) -> Result<()>,
     ) -> Result<Vec<Result<()>>> {
-        walk::list(self, self.threads_for(directories), directories, sink)
+        self.walks.list(self.clone(), self.threads_for(directories), self.patience, directories, sink)
     }
 
     fn complete(&self, files: &[&Entry]) -> Vec<Result<Attributes>> {

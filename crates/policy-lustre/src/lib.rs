@@ -23,6 +23,7 @@ mod locate;
 mod lost_ost;
 mod mds_clock;
 mod names;
+mod patient_walk;
 mod per_mdt;
 mod probe;
 mod project_links;

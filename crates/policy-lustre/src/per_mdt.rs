@@ -32,7 +32,7 @@ impl Lustre {
         Self { threads, thread_scope: scope, ..self.clone() }
     }
 
-    /// Returns a handle that gives up the reads on an MDT if none of them has returned for this long.
+    /// Returns a handle that gives up the reads on an MDT, or a listing, if no request has returned for this long.
     #[must_use]
     pub fn with_patience(&self, patience: Duration) -> Self {
         Self { patience, ..self.clone() }

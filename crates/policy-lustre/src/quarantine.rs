@@ -7,9 +7,10 @@
 //! | `record.N` | A symbolic link whose target is a part of the record. It needs no OST, which may be full. |
 //! | `returned.FID` | A symbolic link that marks a file which has got a name back. |
 //! | `mdt.N` | A directory on that MDT, with the names of the MDT's files. |
+//! | `mdt.N.0` to `mdt.N.3` | These replace `mdt.N` if the MDT has many files. A file is in the part for its object id. |
 //! | `mdt.N/test` | A symbolic link on which the protection of that directory was tested. |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ffi::{CStr, CString};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -40,9 +41,21 @@ const BATCH_OWNER: u32 = 65534;
 const RECORD_PREFIX: &str = "record.";
 const RETURNED_PREFIX: &str = "returned.";
 const MDT_PREFIX: &str = "mdt.";
+/// Linux allows one change to a directory at a time, so a single directory would limit the rate of the links. The number
+/// is part of the format.
+const PARTS_PER_MDT: u32 = 4;
+/// Creating, protecting and removing a directory takes about 20 requests.
+const MIN_FILES_FOR_PARTS: usize = 256;
 const TEST_LINK: &CStr = c"test";
 /// The target of a symbolic link must fit in one block of ldiskfs.
 pub(crate) const LINK_TARGET_BYTES: usize = 4000;
+
+/// A directory of a batch, with some of the files that belong in it.
+struct MdtDirectory {
+    /// `None` if it does not exist.
+    fd: Option<OwnedFd>,
+    fids: HashSet<Fid>,
+}
 
 /// `path` is relative to the root.
 pub(crate) fn place_of(path: Vec<u8>) -> Place {
@@ -184,11 +197,10 @@ impl Quarantine for Lustre {
         // Sync the top directory too, because the batch's record can be on a different MDT from the files.
         let synced = self.in_batch(batch, "sync", |top| {
             let mut directories = vec![top.try_clone()?];
-            for (mdt, positions) in self.positions_by_mdt(fids.iter().copied()) {
-                let directory = open_below(top, &mdt_directory(mdt.ok_or(Errno::NOENT)?.0))?;
-                let files = positions.into_iter().map(|position| fids[position]).collect();
-                self.recent_batches.add(directory.try_clone()?, files);
-                directories.push(directory);
+            for MdtDirectory { fd, fids } in self.directories_of(top, fids)? {
+                let fd = fd.ok_or(Errno::NOENT)?;
+                self.recent_batches.add(fd.try_clone()?, fids);
+                directories.push(fd);
             }
             self.for_each(&directories, |directory| Ok(fsync(directory)?))
         });
@@ -231,22 +243,62 @@ impl Lustre {
             self.with_reserve(|| symlinkat(part, top, record_part(number)))?;
         }
 
-        let mdts: BTreeSet<_> =
-            fids.iter().map(|fid| self.mdt_index(*fid).map(|mdt| mdt.0)).collect::<io::Result<_>>()?;
+        let mut directories = Vec::new();
+        for (mdt, files) in self.files_by_mdt(fids)? {
+            if files.len() < MIN_FILES_FOR_PARTS {
+                directories.push((mdt, mdt_directory(mdt.0)));
+            } else {
+                directories.extend((0..PARTS_PER_MDT).map(|part| (mdt, part_directory(mdt, part))));
+            }
+        }
+
         let top_path = format!("{STATE_DIRECTORY}/{QUARANTINE}/{batch}");
-        self.for_each(&Vec::from_iter(mdts), |mdt| {
+        self.for_each(&directories, |(mdt, name)| {
             // The MDT of a file would not reliably see the flag of a striped or remote directory, and each link
             // would need both MDTs.
-            let directory = self.with_reserve(|| self.create_on(MdtIndex(*mdt), top, &top_path))?;
+            let directory = self.with_reserve(|| self.create_on(*mdt, name, top, &top_path))?;
             self.protect(&directory)
         })
     }
 
-    /// Creates the directory `mdt.N` in `top`, on that MDT and without stripes. `top_path` is relative to the
-    /// root.
-    pub(crate) fn create_on(&self, mdt: MdtIndex, top: &OwnedFd, top_path: &str) -> io::Result<OwnedFd> {
-        let name = &mdt_directory(mdt.0);
-        let dir_entry = DirectoryEntry::new(top.as_fd(), name.as_str())?;
+    fn files_by_mdt(&self, fids: &[Fid]) -> io::Result<BTreeMap<MdtIndex, HashSet<Fid>>> {
+        let mut files: BTreeMap<_, HashSet<_>> = BTreeMap::new();
+        for fid in fids {
+            files.entry(self.mdt_index(*fid)?).or_default().insert(*fid);
+        }
+        Ok(files)
+    }
+
+    /// Opens the directories of the batch `top` in which these files belong.
+    fn directories_of(&self, top: &OwnedFd, fids: &[Fid]) -> io::Result<Vec<MdtDirectory>> {
+        let open = |name: String| open_below(top, &name).none_on_errno(Errno::NOENT);
+        let by_mdt = Vec::from_iter(self.files_by_mdt(fids)?);
+        let directories = parallel::map(self.threads, &by_mdt, |(mdt, fids)| {
+            if let Some(fd) = open(mdt_directory(mdt.0))? {
+                return Ok(vec![MdtDirectory { fd: Some(fd), fids: fids.clone() }]);
+            }
+
+            let mut parts: BTreeMap<u32, HashSet<Fid>> = BTreeMap::new();
+            for fid in fids {
+                parts.entry(fid.oid % PARTS_PER_MDT).or_default().insert(*fid);
+            }
+            let parts = parts.into_iter();
+            parts
+                .map(|(part, fids)| Ok(MdtDirectory { fd: open(part_directory(*mdt, part))?, fids }))
+                .collect()
+        });
+        Ok(directories.into_iter().collect::<io::Result<Vec<_>>>()?.into_iter().flatten().collect())
+    }
+
+    /// Creates the directory `name` in `top`, on `mdt` and without stripes. `top_path` is relative to the root.
+    pub(crate) fn create_on(
+        &self,
+        mdt: MdtIndex,
+        name: &str,
+        top: &OwnedFd,
+        top_path: &str,
+    ) -> io::Result<OwnedFd> {
+        let dir_entry = DirectoryEntry::new(top.as_fd(), name)?;
 
         // A new directory is usually on the MDT of its parent. Running `lfs` takes longer.
         if self.mount.mdt_of(attributes::fid(top)?)? == mdt.0 {
@@ -319,7 +371,7 @@ impl Lustre {
     }
 
     /// Calls `work` in parallel with each file and its name in the batch. The name is `None` if the batch has
-    /// no directory on the file's MDT.
+    /// no directory for the file.
     fn for_each_in_batch<T: Send + Clone>(
         &self,
         batch: &QuarantineBatch,
@@ -328,16 +380,11 @@ impl Lustre {
         work: impl Fn(Fid, Option<&DirectoryEntry<'_>>) -> io::Result<T> + Sync,
     ) -> Vec<Result<T>> {
         let results = self.in_batch(batch, "open", |top| {
-            let mdts: Vec<_> =
-                fids.iter().map(|fid| self.mdt_index(*fid).map(|mdt| mdt.0)).collect::<io::Result<_>>()?;
-            let mut directories = BTreeMap::new();
-            for mdt in BTreeSet::from_iter(&mdts) {
-                directories.insert(*mdt, open_below(top, &mdt_directory(*mdt)).none_on_errno(Errno::NOENT)?);
-            }
-
+            let directories = self.directories_of(top, fids)?;
             Ok(self.map_by_mdt(fids, |position| {
                 let fid = fids[position];
-                let directory = directories.get(&mdts[position]).and_then(Option::as_ref);
+                let directory = directories.iter().find(|directory| directory.fids.contains(&fid));
+                let directory = directory.and_then(|directory| directory.fd.as_ref());
                 let name = directory.map(|fd| DirectoryEntry::new(fd.as_fd(), batch::file_name(fid)));
                 let result = name.transpose().and_then(|name| work(fid, name.as_ref()));
                 result.or_cannot(|| format!("{verb} {fid} in the batch {batch}"))
@@ -385,6 +432,10 @@ fn record_part(number: usize) -> String {
 
 pub(crate) fn mdt_directory(mdt: u32) -> String {
     format!("{MDT_PREFIX}{mdt}")
+}
+
+fn part_directory(mdt: MdtIndex, part: u32) -> String {
+    format!("{}.{part}", mdt_directory(mdt.0))
 }
 
 fn names_with_prefix(directory: &OwnedFd, prefix: &str) -> io::Result<Vec<String>> {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::client::DirectoryEntry;
 
-const MAX_DIRECTORIES: usize = 32;
+const MAX_DIRECTORIES: usize = 64;
 
 /// Directories of batches with their files, the newest first.
 #[derive(Debug, Default)]

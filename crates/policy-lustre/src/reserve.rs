@@ -52,9 +52,10 @@ impl Lustre {
                 open_below(state, RESERVE)?
             }
         };
-        let directory = match open_below(&top, &mdt_directory(mdt.0)).none_on_errno(Errno::NOENT)? {
+        let name = mdt_directory(mdt.0);
+        let directory = match open_below(&top, &name).none_on_errno(Errno::NOENT)? {
             Some(directory) => directory,
-            None => self.create_on(mdt, &top, &format!("{STATE_DIRECTORY}/{RESERVE}"))?,
+            None => self.create_on(mdt, &name, &top, &format!("{STATE_DIRECTORY}/{RESERVE}"))?,
         };
 
         for _ in list(&directory)?.len()..LINKS_PER_MDT {

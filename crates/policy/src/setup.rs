@@ -102,11 +102,12 @@ pub fn open_index(config: &Config, lustre: &Lustre) -> Result<Database> {
 
 /// Returns the changelog user of each MDT. The result is empty in scan-only mode.
 pub fn changelog_users(config: &Config, lustre: &Lustre) -> Result<BTreeMap<MdtIndex, String>> {
-    if config.changelog_user == ChangelogUser::None {
-        return Ok(BTreeMap::new());
-    }
-    let mdts = lustre.mdts()?;
+    let mdts = mdts_with_changelogs(config, lustre)?;
     mdts.into_iter().map(|mdt| Ok((mdt, changelog_user(config, mdt)?))).collect()
+}
+
+pub fn mdts_with_changelogs(config: &Config, lustre: &Lustre) -> ports::Result<Vec<MdtIndex>> {
+    if config.changelog_user == ChangelogUser::None { Ok(Vec::new()) } else { lustre.mdts() }
 }
 
 pub fn changelog_user(config: &Config, mdt: MdtIndex) -> Result<String> {

@@ -1,6 +1,6 @@
 //! The quarantine, and undelete from it.
 
-use std::fs;
+use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::time::SystemTime;
 
@@ -234,7 +234,7 @@ fn a_used_file_whose_name_is_taken_stays_until_it_is_undeleted() {
     run_until_gone(&bed, &engine, "used");
 
     fs::write(path("used"), "another file").unwrap();
-    let by_fid = fs::File::open(path(&format!(".lustre/fid/{fid}"))).unwrap();
+    let by_fid = File::open(path(&format!(".lustre/fid/{fid}"))).unwrap();
     by_fid.set_modified(SystemTime::now()).unwrap();
     drop(by_fid);
     bed.wait("the file is reported", || {
@@ -291,4 +291,25 @@ fn undelete_prefers_a_purged_file_to_the_empty_one_that_has_replaced_it() {
 
     engine.ctool(&["undelete", bed.mount(0).join("run").to_str().unwrap()]);
     assert_eq!(fs::read_to_string(&path).unwrap(), "run/input");
+}
+
+#[test]
+fn a_large_batch_has_several_directories_on_one_mdt() {
+    let bed = Testbed::start("purge-large-batch");
+    let names: Vec<_> = (0..256).map(|number| format!("many/{number}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    create_old(&bed, &names);
+    let _open = File::open(bed.mount(0).join("many/1")).unwrap();
+    let engine = start_and_publish(&bed, &policy("quarantine: 7d"));
+
+    run_until_gone(&bed, &engine, "many/0");
+    assert_eq!(existing(&bed, &names), ["many/1"]);
+    let batch = fs::read_dir(bed.mount(0).join(".coordinatool-policy/quarantine")).unwrap().next().unwrap();
+    assert!(batch.unwrap().path().join("mdt.0.3").is_dir());
+
+    undelete(&bed, &engine, "many/2");
+    assert!(engine.ctool(&["policy", "empty-quarantine", RULE, "--yes"]).status.success());
+    bed.wait("the quarantine is empty", || batches(&bed) == 0);
+    assert_eq!(existing(&bed, &names), ["many/1", "many/2"]);
+    assert_eq!(fs::read_to_string(bed.mount(0).join("many/2")).unwrap(), "many/2");
 }

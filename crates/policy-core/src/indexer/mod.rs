@@ -103,8 +103,9 @@ impl Indexer {
 
         // A scan first lists all directories, and then looks up the rows that it has not seen in any of them.
         self.start_scan_if_due(&cursors, ports)?;
-        let listed = self.process(Queue::Directories, ports)?;
-        if listed == 0 || self.is_checking_unseen_rows() {
+        let listed = self.process_unless_stalled(Queue::Directories, ports)?;
+        self.state.is_scan_stalled = listed.is_none();
+        if listed == Some(0) || self.is_checking_unseen_rows() {
             self.check_unseen_rows(ports)?;
         }
 
@@ -120,7 +121,8 @@ impl Indexer {
         if self.uptime(ports).since(self.state.uptime) >= UPTIME_INTERVAL {
             self.commit(ports, Transaction::default())?;
         }
-        Ok(if is_behind || listed > 0 || self.state.running_scan.is_some() { Step::Busy } else { Step::Idle })
+        let is_scanning = listed.is_some_and(|listed| listed > 0 || self.state.running_scan.is_some());
+        Ok(if is_behind || is_scanning { Step::Busy } else { Step::Idle })
     }
 
     fn retry_if_due(&mut self, ports: Ports<'_>) -> Result<()> {
@@ -130,13 +132,25 @@ impl Indexer {
         let mut has_progressed = false;
         for queue in [Queue::FailedChanges, Queue::FailedDirectories] {
             let before = ports.index.queue_size(queue)?.changes;
-            self.process(queue, ports)?;
+            self.process_unless_stalled(queue, ports)?;
             has_progressed |= ports.index.queue_size(queue)?.changes < before;
         }
         if !has_progressed {
             self.next_retry = ports.clock.now().mono + RETRY_INTERVAL;
         }
         Ok(())
+    }
+
+    /// Returns `None` if a listing waits for a server. Its directories then stay in the queue, and the indexer continues
+    /// with the changes on the other MDTs.
+    fn process_unless_stalled(&mut self, queue: Queue, ports: Ports<'_>) -> Result<Option<usize>> {
+        match self.process(queue, ports) {
+            Err(error @ Error::Unresponsive(_)) => {
+                self.state.last_error = Some(error.to_string());
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
     }
 
     /// Processes the oldest changes of a queue, and returns their number.

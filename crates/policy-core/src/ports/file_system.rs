@@ -14,7 +14,8 @@ pub trait FileSystem {
     fn root(&self) -> Fid;
 
     /// Lists directories, and passes their entries to `sink` in bounded batches. A deleted directory counts
-    /// as empty. A directory fails if any of its entries is unreadable. The outer error is that of `sink`.
+    /// as empty. A directory fails if any of its entries is unreadable. The outer error is that of `sink`, or
+    /// [`Unresponsive`](super::Error::Unresponsive) if the listing was given up.
     fn list(
         &self,
         directories: &[Fid],

@@ -9,10 +9,21 @@ use coordinatool_policy_api::index::MdtIndex;
 use super::candidate_queue::CandidateQueue;
 use super::selection::Candidate;
 use crate::Fid;
-use crate::ports::FileSystem;
+use crate::ports::{FileSystem, Result};
 
 /// The queue of all files whose MDT is unknown, or does not matter.
 const SHARED: MdtIndex = MdtIndex(0);
+
+/// Remembers the MDT of each sequence of FIDs.
+#[derive(Debug, Default)]
+struct MdtsBySequence(BTreeMap<u64, MdtIndex>);
+
+impl MdtsBySequence {
+    /// If the MDT cannot be found, the check of the file will report the error.
+    fn find(&mut self, fid: Fid, mdt_of: impl Fn(Fid) -> Result<MdtIndex>) -> MdtIndex {
+        *self.0.entry(fid.seq).or_insert_with(|| mdt_of(fid).unwrap_or(SHARED))
+    }
+}
 
 /// Returns the candidates so that the MDTs take turns, and each keeps its own order. Files of the same age are often in
 /// one directory, so a batch of them would keep only one MDT busy.
@@ -20,16 +31,14 @@ const SHARED: MdtIndex = MdtIndex(0);
 /// The last candidate stays last, because it can be the one that reaches `max_bytes`.
 pub(super) fn interleaved(
     candidates: &[Candidate],
-    mdt_of: impl Fn(Fid) -> Option<MdtIndex>,
+    mdt_of: impl Fn(Fid) -> Result<MdtIndex>,
 ) -> Vec<Candidate> {
     let Some((last, others)) = candidates.split_last() else { return Vec::new() };
-    let mut by_sequence = BTreeMap::new();
+    let mut by_sequence = MdtsBySequence::default();
     let mut turns: BTreeMap<MdtIndex, usize> = BTreeMap::new();
     let mut with_turns = Vec::with_capacity(others.len());
     for candidate in others {
-        let fid = candidate.fid;
-        let mdt = *by_sequence.entry(fid.seq).or_insert_with(|| mdt_of(fid).unwrap_or(SHARED));
-        let turn = turns.entry(mdt).or_default();
+        let turn = turns.entry(by_sequence.find(candidate.fid, &mdt_of)).or_default();
         with_turns.push((*turn, candidate));
         *turn += 1;
     }
@@ -44,14 +53,14 @@ pub(super) struct CandidatesByMdt {
     /// The last queue waits for the others, and has only the file that reaches `max_bytes`. If that file went
     /// earlier, the run would continue beyond its limit.
     ends_at_byte_limit: bool,
-    by_sequence: BTreeMap<u64, MdtIndex>,
+    by_sequence: MdtsBySequence,
 }
 
 impl CandidatesByMdt {
     /// Keeps the order of all candidates, for a rule that submits no requests.
     pub(super) fn together(candidates: &[Candidate]) -> Self {
         let queues = vec![(SHARED, CandidateQueue::new(candidates))];
-        Self { queues, ends_at_byte_limit: false, by_sequence: BTreeMap::new() }
+        Self { queues, ends_at_byte_limit: false, by_sequence: MdtsBySequence::default() }
     }
 
     pub(super) fn new(
@@ -59,11 +68,8 @@ impl CandidatesByMdt {
         ends_at_byte_limit: bool,
         file_system: &dyn FileSystem,
     ) -> Self {
-        let mut by_sequence = BTreeMap::new();
-        // The check of the file will report the error.
-        let mut mdt_of = |fid: Fid| {
-            *by_sequence.entry(fid.seq).or_insert_with(|| file_system.mdt_of(fid).unwrap_or(SHARED))
-        };
+        let mut by_sequence = MdtsBySequence::default();
+        let mut mdt_of = |fid| by_sequence.find(fid, |fid| file_system.mdt_of(fid));
 
         let last = if ends_at_byte_limit { candidates.pop() } else { None };
         let mut lists: BTreeMap<MdtIndex, Vec<Candidate>> = BTreeMap::new();
@@ -77,7 +83,7 @@ impl CandidatesByMdt {
     }
 
     pub(super) fn of(&self, fid: Fid) -> MdtIndex {
-        self.by_sequence.get(&fid.seq).copied().unwrap_or(SHARED)
+        self.by_sequence.0.get(&fid.seq).copied().unwrap_or(SHARED)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -130,7 +136,7 @@ mod tests {
     fn the_mdts_take_turns() {
         let candidate = |(sequence, oid)| Candidate::new(Default::default(), Fid::new(sequence, oid, 0), 0);
         let oldest_first = [(1, 1), (1, 2), (3, 3), (2, 4), (2, 5), (2, 6)].map(candidate);
-        let ordered = interleaved(&oldest_first, |fid| Some(MdtIndex(fid.seq as u32 % 2)));
+        let ordered = interleaved(&oldest_first, |fid| Ok(MdtIndex(fid.seq as u32 % 2)));
         assert_eq!(Vec::from_iter(ordered.iter().map(|candidate| candidate.fid.oid)), [1, 4, 2, 5, 3, 6]);
     }
 }

@@ -80,7 +80,7 @@ pub fn index_status(indexer: IndexerState, cursors: &Cursors, index: &dyn Index)
         uptime_seconds: indexer.uptime.0,
         unlisted_directories: length(Queue::Directories)?,
         unreadable,
-        last_error: if unreadable > 0 { indexer.last_error } else { None },
+        last_error: if unreadable > 0 || indexer.is_scan_stalled { indexer.last_error } else { None },
         refreshed: indexer.refreshed,
     })
 }

@@ -11,7 +11,7 @@ use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_api::rule::{Mode, RuleState};
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::config::{ChangelogUser, Config, DEFAULT_PATH, PATH_ENV};
+use coordinatool_policy_core::config::{Config, DEFAULT_PATH, PATH_ENV};
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::documents;
 use coordinatool_policy_core::documents::{Controls, IndexerState};
@@ -41,7 +41,7 @@ pub(super) struct Site {
 
 impl ChangelogPositions for Site {
     fn mdts(&self) -> ports::Result<Vec<MdtIndex>> {
-        if self.config.changelog_user == ChangelogUser::None { Ok(Vec::new()) } else { self.lustre.mdts() }
+        crate::setup::mdts_with_changelogs(&self.config, &self.lustre)
     }
 
     fn first_position(&self, mdt: MdtIndex, from: u64) -> ports::Result<Option<Position>> {

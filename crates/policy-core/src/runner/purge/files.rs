@@ -175,7 +175,7 @@ impl Files {
         let candidates = if goal.has_watermark() {
             CandidateQueue::new(&selected.candidates)
         } else {
-            let mdt_of = |fid| run.context.ports.file_system.mdt_of(fid).ok();
+            let mdt_of = |fid| run.context.ports.file_system.mdt_of(fid);
             CandidateQueue::new(&interleaved(&selected.candidates, mdt_of))
         };
         self.round = Some(Round {

@@ -8,6 +8,7 @@ mod goal;
 mod lists;
 mod markers;
 mod notices;
+mod pages;
 mod records;
 mod survivors;
 mod sweep;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coordinatool_policy_api::file::Amount;
 
+use super::pages::RangeCursors;
 use super::{PurgeContext, RunKind};
 use crate::condition::{FileView, Truth};
 use crate::decision::Verdict;
@@ -79,7 +80,8 @@ pub(super) struct Addition {
     unpurgeable_example: Option<Fid>,
     /// The positions of the current exemptions that no row has matched yet.
     unmatched_exemptions: BTreeSet<usize>,
-    after: Fid,
+    /// `None` until the pass has begun.
+    cursors: Option<RangeCursors>,
     page: Vec<Row>,
     paths: Paths,
 }
@@ -99,8 +101,14 @@ impl Addition {
             return Ok(if self.has_started { Step::Busy } else { Step::Idle });
         }
 
-        run.context.ports.index.rows_after(self.after, &mut self.page)?;
-        let Some(last_fid) = self.page.last().map(|row| row.entry.fid) else {
+        let index = run.context.ports.index;
+        let rows_after = |after, rows: &mut Vec<Row>| index.rows_after(after, rows);
+        let cursors = match &self.cursors {
+            Some(cursors) => cursors,
+            None => self.cursors.insert(RangeCursors::at_start(rows_after)?),
+        };
+        let advanced = cursors.read(&mut self.page, rows_after)?;
+        if advanced.is_at_end() {
             run.bookkeeping.last_addition = Some(run.setup.started);
             run.state.unpurgeable = self.unpurgeable;
             run.state.unpurgeable_example = self.unpurgeable_example.map(|fid| fid.to_string());
@@ -108,7 +116,7 @@ impl Addition {
             run.state.unmatched_exemptions =
                 unmatched.map(|position| run.purge.exemptions[*position].when.to_string()).collect();
             return Ok(Step::Idle);
-        };
+        }
         self.note_matched_exemptions(run)?;
 
         // Reads leave no changelog record, so the index also nominates files that are in daily use. The OSTs are
@@ -127,7 +135,7 @@ impl Addition {
                 Err(error) => run.results.skip(&Candidate::new(run.context.decider.now, *fid, 0), error),
             }
         }
-        self.after = last_fid;
+        self.cursors = Some(advanced);
         Ok(Step::Busy)
     }
 
