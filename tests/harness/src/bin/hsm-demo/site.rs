@@ -89,7 +89,11 @@ fn start_engine(bed: &Testbed) -> Engine<'_> {
     fs::create_dir_all(&directory).expect("cannot create a directory");
     fs::write(directory.join("summary"), "The summary of run 1\n").expect("cannot write a demo file");
     let engine = Engine::start(bed, POLICY);
-    wait_ended(bed, 4);
+
+    // The retries of the failed requests end at about the same time.
+    bed.wait("the policy engine's request has completed", || {
+        bed.lustre().ledger().iter().any(|entry| entry.archive_id == 4 && entry.has_ended())
+    });
     engine
 }
 
