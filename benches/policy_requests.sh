@@ -8,6 +8,7 @@
 #   MDTS="1 2 3"     the MDTs that get files
 #   DIRECTORIES=20   for each MDT and tree. A directory has 11 files.
 #   DELAY_MS=0       makes the servers wait this long before each request
+#   BY_KIND=1        also prints the client's requests by their kind
 #   PARTS="scan purge quarantine lfs"
 set -euo pipefail
 
@@ -22,6 +23,7 @@ changelog_user=cl1
 export COORDINATOOL_POLICY=$work/policy.yaml
 
 clean_up() {
+	(($? == 0)) || tail "$work/engine.log" >&2
 	lctl set_param -n fail_loc=0
 	stop_engine
 	rm -rf "${second_mount:?}/$name" "$work"
@@ -54,11 +56,20 @@ counters() {
 		"$(sum_requests 'mdc.*.stats' 'osc.*.stats')" "$(sum_requests 'mdc.*MDT0000*.stats' 'osp.*MDT0000-osp*.stats')"
 }
 
+client_statistics() { lctl get_param -n 'mdc.*.stats' 'osc.*.stats'; }
+
+print_kinds() { # FILES
+	awk -v files="$1" '/ samples / && !/^(req_|obd_ping|llog_|.*_statfs|.*_bytes)/ { sum[$1] += (NR == FNR ? -$2 : $2) }
+		END { for (kind in sum) if (sum[kind] >= files / 20) printf "    %-40s %15.1f\n", kind, sum[kind] / files }' \
+		"$work/before" <(client_statistics) | sort
+}
+
 measure() { # TITLE FILES COMMAND...
 	local before start end
 	lctl set_param -n 'ldlm.namespaces.*.lru_size=clear'
 	# OBD_FAIL_PTLRPC_PAUSE_REQ
 	((${DELAY_MS:-0} == 0)) || lctl set_param -n fail_val="$DELAY_MS" fail_loc=0x50a
+	client_statistics >"$work/before"
 	before=$(counters) start=$EPOCHREALTIME
 	"${@:3}" >/dev/null
 	end=$EPOCHREALTIME
@@ -71,6 +82,7 @@ measure() { # TITLE FILES COMMAND...
 	sleep 5
 	awk -v title="$1" -v files="$2" '{ printf "%-44s %7.1f %7.1f %8.2f %8.1f\n", title, ($4 - $1) / files, ($5 - $2) / files, ($6 - $3) / files, files / ($8 - $7) }' \
 		<<<"$before $(counters) $start $end"
+	[[ -z ${BY_KIND:-} ]] || print_kinds "$2"
 }
 
 status_is() { curl -s --unix-socket "$work/policy.sock" http://engine/api/v1/policy/status | jq -e ".response | $1" | grep -q true; }

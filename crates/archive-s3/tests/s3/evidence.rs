@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use coordinatool_archive::Error;
+use coordinatool_archive::{Depth, Error};
 use coordinatool_archive_s3::{BucketTest, DamagedUpload};
 use harness::s3::{Fault, KMS_KEY};
 use harness::{poll, wait_limit};
@@ -119,8 +119,13 @@ fn the_evidence_of_a_read_lapses_when_the_object_is_overwritten() {
     let Some(site) = Site::start() else { return };
     let version = site.store(FID, b"data").unwrap();
     let evidence = site.archive.read_back(FID, version, &Control::default()).unwrap().unwrap();
-    assert_eq!(site.archive.confirms(&evidence, FID, version), Ok(true));
+    let confirms = || {
+        let expected = Expected { reference: Some(version), ..Expected::default() };
+        let found = site.archive.verify(FID, &expected, Depth::Length, &Control::default());
+        site.archive.confirms(&evidence, FID, version, &found)
+    };
+    assert_eq!(confirms(), Ok(true));
 
     site.server.put(&site.server.keys("fs/0x")[0], b"DATA", &[]);
-    assert_ne!(site.archive.confirms(&evidence, FID, version), Ok(true));
+    assert_ne!(confirms(), Ok(true));
 }
