@@ -140,7 +140,7 @@ for part in "${parts[@]}"; do
 		page coordinatool-client-ha.1
 		completions ctool
 		completions coordinatool-client
-		for file in prometheus/alerts.yml prometheus/prometheus.yml grafana/lustre.json; do
+		for file in prometheus/alerts.yml prometheus/web-alerts.yml prometheus/prometheus.yml grafana/lustre.json; do
 			put "conf/$file" "$PREFIX/share/coordinatool-client/$file"
 		done
 		doc coordinatool-client docs/users.md LICENSE-MIT LICENSE-APACHE

@@ -1,4 +1,5 @@
-# Prometheus alert rules for all services of coordinatool. They need the job names of prometheus.yml.
+# Prometheus alert rules over the raw metrics of all services, for a site without the web UI. A site with it uses
+# web-alerts.yml instead. The rules need the job names of prometheus.yml.
 # The rules of a service that is not scraped never fire.
 groups:
   - name: coordinatool-hsm
@@ -175,7 +176,7 @@ groups:
           summary: The HA manager on {{ $labels.instance }} only observes, so no target fails over.
           description: Run `ctool doctor`.
       - alert: HaGroupNotRunning
-        expr: max without (host) (lustre_ha_group_running) == 0
+        expr: max without (host) (lustre_ha_group_running) == 0 unless on (job, group) lustre_ha_resource_stopped == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -226,6 +227,16 @@ groups:
         annotations:
           summary: Lustre on {{ $labels.instance }} is not healthy.
           description: Read the kernel log of that server.
+      - alert: LustreTargetMissing
+        expr: >-
+          count by (target) (last_over_time(lustre_capacity_kilobytes{component=~"mdt|ost"}[1d]))
+          unless on (target) lustre_capacity_kilobytes
+          unless on (target) label_replace(lustre_ha_resource_stopped == 1, "target", "$1", "resource", "(.*)")
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: No observer reports {{ $labels.target }} as mounted.
+          description: Run `ctool status`, and `lfs check servers` on a client.
       - alert: LustreRecoveryStuck
         expr: recovery_status >= 2 <= 4
         for: 20m
@@ -250,6 +261,26 @@ groups:
           summary: >-
             {{ $labels.target }} has less than 5% free inodes.
           description: Run `ctool du --by user`.
+      - alert: LustreTargetFilling
+        expr: >-
+          lustre_available_kilobytes / lustre_capacity_kilobytes >= 0.05 < 0.1
+          or lustre_inodes_free / lustre_inodes_maximum >= 0.05 < 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.target }} has less than 10% free space or inodes.
+          description: Release, migrate or delete files.
+      - alert: LustreTargetExhausted
+        expr: >-
+          lustre_available_kilobytes / lustre_capacity_kilobytes <= 0.02
+          or lustre_inodes_free / lustre_inodes_maximum <= 0.02
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.target }} has almost no free space or inodes, so writes will fail.
+          description: Release, migrate or delete files.
       - alert: LustreProbeFailing
         expr: coordinatool_probe_success == 0
         for: 2m
@@ -264,8 +295,15 @@ groups:
         annotations:
           summary: The {{ $labels.kind }} {{ $labels.id }} on {{ $labels.instance }} is degraded.
           description: Repair or replace it.
+      - alert: StorageRedundancyLost
+        expr: coordinatool_storage_state == 2 and on (instance, source) coordinatool_storage_outages == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The {{ $labels.kind }} {{ $labels.id }} on {{ $labels.instance }} has failed, but all targets work.
+          description: Repair or replace it.
       - alert: StorageFailed
-        expr: coordinatool_storage_state == 2
+        expr: coordinatool_storage_state == 2 unless on (instance, source) coordinatool_storage_outages == 0
         for: 1m
         labels: {severity: critical}
         annotations:

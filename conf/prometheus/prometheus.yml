@@ -1,6 +1,7 @@
 # A sample configuration of Prometheus. The alert rules need job names that start like these. Give each further
 # file system or cluster its own job, such as coordinatool-hsm-home, and list all its standbys.
 rule_files:
+  # If the site runs the web UI, replace this with web-alerts.yml.
   - alerts.yml
 
 scrape_configs:

@@ -215,6 +215,19 @@ fn the_top_level_help_fits_one_screen_and_lists_every_noun() {
 }
 
 #[test]
+fn every_command_has_an_example() {
+    let root = tree::command(Program::Ctool);
+    let mut commands: Vec<_> = root.get_subcommands().collect();
+    while let Some(command) = commands.pop() {
+        if !command.is_hide_set() {
+            let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            assert!(text.contains("Examples:"), "{}: {:?}", command.get_name(), command.get_about());
+            commands.extend(command.get_subcommands());
+        }
+    }
+}
+
+#[test]
 fn every_example_in_the_help_parses() {
     let root = tree::command(Program::Ctool);
     let mut examples = String::new();

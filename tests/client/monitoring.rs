@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::ha_support::{program, run};
 
 const RULES: &str = include_str!("../../conf/prometheus/alerts.yml");
+const WEB_RULES: &str = include_str!("../../conf/prometheus/web-alerts.yml");
 const DASHBOARD: &str = include_str!("../../conf/grafana/lustre.json");
 const CASES: &str = include_str!("../data/prometheus-cases.txt");
 const CONF: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../conf");
@@ -20,7 +21,7 @@ const CASE_MINUTES: u32 = 70;
 /// Returns the metric families that the rules and the dashboard use.
 pub fn used_metrics() -> BTreeSet<&'static str> {
     let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
-    let words = RULES.split(is_separator).chain(DASHBOARD.split(is_separator));
+    let words = [RULES, WEB_RULES, DASHBOARD].into_iter().flat_map(move |text| text.split(is_separator));
     let is_metric =
         |word: &&str| ["lustre_", "coordinatool_", "recovery_"].iter().any(|it| word.starts_with(it));
     words.filter(is_metric).map(|name| name.trim_end_matches("_bucket")).collect()
@@ -43,7 +44,12 @@ fn rule_test(alert: &str, case: &[&str], keyword: &str) -> Value {
     for line in case.iter().filter_map(|line| line.trim().strip_prefix(keyword)) {
         let (name, value) = line.trim().rsplit_once(' ').unwrap();
         let step = if value.contains('+') { "" } else { "+0" };
-        series.push(json!({"series": name, "values": format!("{value}{step}x{CASE_MINUTES}")}));
+        let values = if value.contains(',') {
+            value.replace(',', " ")
+        } else {
+            format!("{value}{step}x{CASE_MINUTES}")
+        };
+        series.push(json!({"series": name, "values": values}));
     }
     assert!(!series.is_empty(), "{alert} has no line `{keyword}`");
 

@@ -5,6 +5,7 @@ import time
 
 import layout
 from driver import Site, wait
+from verdict import check_one_verdict
 
 
 def check_policy_engine(site: Site) -> None:
@@ -42,4 +43,5 @@ def check_site(site: Site) -> None:
     site.round_trip()
     check_policy_engine(site)
     check_web(site)
+    check_one_verdict(site)
     wait("setup has nothing to do", lambda: site.setup("status"))

@@ -21,11 +21,12 @@ mirror=$(apt-get indextargets --format '$(CODENAME) $(REPO_URI)' | sed -n 's/^bo
 echo "Building the hosts' image in $image ..."
 rm -rf --one-file-system "$image"
 mkdir -p "$image"
-# The package fence-agents is only unpacked, because its dependencies would double the time.
+# The packages fence-agents and prometheus are only unpacked, because their dependencies would double the time.
 # shellcheck disable=SC2016 # mmdebstrap passes the directory as $1.
 unshare --mount mmdebstrap --quiet --mode=root --variant=apt --include="${packages[*]}" \
 	--dpkgopt=force-unsafe-io --dpkgopt='path-exclude=/usr/share/locale/*' \
 	--customize-hook='chroot "$1" sh -c "cd /tmp && apt-get -qq download fence-agents && dpkg-deb -x fence-agents_*.deb /"' \
+	--customize-hook='chroot "$1" sh -c "cd /tmp && apt-get -qq download prometheus && dpkg-deb -x prometheus_*.deb p && mv p/usr/bin/prometheus /usr/bin"' \
 	bookworm "$image" "${mirror:-http://deb.debian.org/debian}"
 
 # A host enables only the services of its role. The others would cost processor time at each boot.

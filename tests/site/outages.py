@@ -8,6 +8,7 @@ import layout
 from checks import check_policy_engine, check_site, check_web
 from driver import PATIENCE_SECONDS, Site, require, wait
 from layout import DAEMON_UNIT, HOME_SERVERS, HSM_HOSTS, MANAGERS, MOVER_UNIT, SERVERS, SITE_HOSTS
+from verdict import check_one_verdict
 
 ONE_HOST_OF_EACH_ROLE = ["mgmt2", "mds1", "oss1", "hsm1", "mover1", "policy1"]
 LUSTRE_MOUNT = "mnt-lustre.mount"
@@ -26,6 +27,7 @@ def lose(site: Site, host: str) -> None:
 
         wait(f"no service relies on {host}", is_replaced)
         site.round_trip()
+        check_one_verdict(site)
 
         # The managers fence only a server that has targets.
         if has_targets:

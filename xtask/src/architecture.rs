@@ -14,7 +14,7 @@ const HA_PREFIX: &str = "coordinatool-ha-";
 const HSM_PREFIX: &str = "coordinatool-hsm-";
 
 /// Crates without I/O, clocks or threads. The simulators depend on that to be deterministic.
-const PURE_CRATES: [&str; 13] = [
+const PURE_CRATES: [&str; 14] = [
     "coordinatool-alert",
     "coordinatool-base",
     "coordinatool-config",
@@ -25,6 +25,7 @@ const PURE_CRATES: [&str; 13] = [
     "coordinatool-hsm-core",
     "coordinatool-hsm-protocol",
     "coordinatool-observer-api",
+    "coordinatool-web-api",
     "coordinatool-policy-api",
     "coordinatool-policy-core",
     "coordinatool-yaml",

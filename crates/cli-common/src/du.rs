@@ -9,6 +9,11 @@ pub struct DuReportOptions {
     /// Group the files by KEY, and print one row for each group
     #[arg(long, value_name = "KEY", default_value = "directory")]
     pub by: Grouping,
+    /// Print only the total
+    #[arg(short, long, conflicts_with_all = ["by", "largest", "history", "csv"])]
+    // An older engine rejects the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub summarize: bool,
     /// List this many of the largest files, up to 10000
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u16).range(1..=10_000))]
     #[arg(conflicts_with = "by")]

@@ -29,11 +29,18 @@ pub enum DataCommand {
     ///
     /// The command prints the matching files and directories in no particular order. The exit code is 1 if
     /// the result is incomplete. Ordinary users find only the files that they could list themselves.
+    ///
+    /// Instead of a condition, you can give these tests of `find` and `lfs find`: -name, -iname, -type, -size,
+    /// -user, -group, -uid, -gid, -projid, -links, -pool, -ost, -atime, -mtime, -ctime, -amin, -mmin and -cmin.
+    /// Combine them with `!`, -a, -o and parentheses, and end with -print, -print0 or -ls. For -atime and
+    /// -amin, a write or a restore also counts as an access. Patterns match bytes, as with LC_ALL=C. With these
+    /// tests, PATH defaults to the working directory.
     #[command(after_help = examples(&[
         (
             "List large files that have not been used for a month",
             "ctool find -l /mnt/lustre/proj 'size > 1GiB and last_access > 30d'",
         ),
+        ("Search as with find", "ctool find run7 -name '*.h5' -mtime +30"),
         ("List the deleted files of a directory", "ctool find --deleted -l run7"),
         ("List the files that will be purged, and when", "ctool find --purge -l"),
     ]))]
@@ -44,6 +51,9 @@ pub enum DataCommand {
     /// The command counts the length and the blocks of regular files, and each hard-linked file once. With a
     /// large index, it uses the totals from the engine's last survey of the index where it can, and prints
     /// their age. The exit code is 1 if the result is incomplete.
+    ///
+    /// The options -s, -h, -c, -x, -d 0 and -d 1 of `du` are also accepted. With them, PATH defaults to the working
+    /// directory.
     #[command(after_help = examples(&[
         ("Show the largest subdirectories", "ctool du /mnt/lustre/proj"),
         ("Show who owns old data", "ctool du --by user 'last_access > 365d'"),
@@ -95,7 +105,7 @@ pub enum DataCommand {
 #[derive(Debug, Subcommand)]
 pub enum PolicyCommand {
     /// Show the data that has no current copy, alerts, and the state of each rule
-    Status(EngineOptions),
+    Status(RulesOptions),
 
     /// Check a policy file, and report each problem with its line
     ///
@@ -200,8 +210,11 @@ pub struct PreviewOptions {
     /// List the files of each rule's next run in order, after testing their xattrs and hard links in Lustre
     #[arg(short, long)]
     pub list: bool,
+    /// The name of a rule, or a policy file as with --policy [default: all rules]
+    #[arg(value_name = "RULE|FILE")]
+    pub rule_or_file: Option<PathBuf>,
     #[command(flatten)]
-    pub source: PolicyFileOptions,
+    pub common: CommonOptions,
 }
 
 #[derive(Debug, Args)]

@@ -27,7 +27,7 @@ pub(crate) fn run(command: Command, args: &[OsString]) -> ExitCode {
         Command::Copy(CopyVerb::Mover(_)) => external::exec_with(external::MOVER, args),
         Command::Copy(CopyVerb::PolicyEngine(_)) => external::exec_with(external::POLICY_ENGINE, args),
         Command::Data(DataCommand::Policy(verb)) => exit_code(policy_engines::exec(&verb, args)),
-        Command::Data(command) => users::policy::run(command),
+        Command::Data(command) => users::policy::run(command, args),
 
         #[cfg(feature = "ha")]
         Command::SupportBundle(options) => exit_code(crate::support_bundle::run(&options)),

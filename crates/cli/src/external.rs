@@ -20,11 +20,6 @@ pub(crate) fn path(name: &str) -> PathBuf {
         .unwrap_or_else(|| name.into())
 }
 
-/// Replaces this process with the program `name`, which gets the same arguments.
-pub(crate) fn exec(name: &str) -> ExitCode {
-    exec_with(name, &Vec::from_iter(std::env::args_os().skip(1)))
-}
-
 /// Replaces this process with the program `name`, which gets `args`.
 pub(crate) fn exec_with(name: &str, args: &[OsString]) -> ExitCode {
     let error = Command::new(path(name)).args(args).exec();

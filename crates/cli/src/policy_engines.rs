@@ -61,7 +61,7 @@ pub(crate) fn exec(verb: &PolicyCommand, args: &[OsString]) -> CommandResult {
 
 fn engine_options(verb: &PolicyCommand) -> Option<&EngineOptions> {
     match verb {
-        PolicyCommand::Status(options) => Some(options),
+        PolicyCommand::Status(options) => Some(&options.engine),
         PolicyCommand::Run(options) => Some(&options.rules.engine),
         PolicyCommand::Scan(options) => Some(&options.engine),
         PolicyCommand::Pause(options) | PolicyCommand::Resume(options) => Some(&options.engine),

@@ -22,7 +22,7 @@ use crate::guesses::Guess;
 pub use crate::options::program::Program;
 use crate::options::time::age_warnings;
 use crate::options::tree::Parsed;
-use crate::options::{aliases, args, tree};
+use crate::options::{aliases, args, find_syntax, tree};
 use crate::outcome::Outcome;
 use crate::{c_client, complete, destructive, dispatch, guesses, nagios};
 
@@ -66,9 +66,15 @@ pub(crate) fn run(program: Program, args: Vec<OsString>) -> ExitCode {
         return complete::answer(complete::tree_of(program), args.into_iter().skip(1));
     }
 
-    let normalized = normalize(program, args.clone());
+    let normalized = match find_syntax::translate(normalize(program, args.clone())) {
+        Ok(normalized) => normalized,
+        Err(error) => {
+            print_error(&error.to_string());
+            return Outcome::Usage.into();
+        }
+    };
     let error = match parse(program, &normalized) {
-        Ok(Some(parsed)) => return execute(parsed, &args),
+        Ok(Some(parsed)) => return execute(parsed, &normalized),
         Ok(None) => return c_client::main(normalized),
         Err(error) => error,
     };
@@ -139,7 +145,8 @@ fn run_what_was_meant(args: &[OsString], error: &clap::Error) -> ExitCode {
 /// # Errors
 /// Returns clap's error for invalid arguments, and also for `--help` and `--version`.
 pub fn route(program: Program, args: Vec<OsString>) -> Result<Invocation, clap::Error> {
-    let args = normalize(program, args);
+    let args = find_syntax::translate(normalize(program, args))
+        .map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, error))?;
     Ok(match parse(program, &args)? {
         Some(parsed) => Invocation::Command(Box::new(parsed.command)),
         None => Invocation::CClient(args),

@@ -134,7 +134,7 @@ fn required_permission(path: &[&str]) -> Permission {
         | ["ha", "commands", _, "pause" | "resume"]
         | ["ha", "file-systems", _, "skip_drain"]
         | ["ha", "start" | "stop" | "clear" | "maintenance"]
-        | ["policy", "pause" | "resume" | "scan" | "largest"]
+        | ["policy", "pause" | "resume" | "scan" | "largest" | "directories" | "deleted"]
         | ["policy", "rules", _, "run" | "pause" | "resume" | "disable" | "preview"]
         | ["hsm", "movers", _, "drain" | "undrain" | "limit" | "release"]
         | ["hsm", "archives", _, "resume"]
@@ -193,6 +193,8 @@ mod tests {
             (Operate, "/api/v1/hsm/reconcile/run", "anna", "", true),
             (Read, "/api/v1/hsm/paths", "anna", "", false),
             (Operate, "/api/v1/hsm/paths", "anna", "", true),
+            (Read, "/api/v1/policy/deleted", "anna", "", false),
+            (Read, "/api/v1/policy/directories", "anna", "", false),
             (Read, "/api/v1/policy/largest", "anna", "", false),
             (Operate, "/api/v1/policy/largest", "anna", "", true),
             (Read, "/api/v1/policy/rules/r/preview", "anna", "", false),

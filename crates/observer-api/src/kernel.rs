@@ -20,6 +20,9 @@ pub struct RecurringMessage {
     /// The times since the first and since the last message.
     pub age_seconds: u64,
     pub quiet_seconds: u64,
+    /// The message is an error that no peer explains. The others are routine where clients come and go.
+    #[serde(default)]
+    pub is_local_error: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

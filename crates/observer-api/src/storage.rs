@@ -120,6 +120,15 @@ pub enum ComponentState {
 }
 
 impl Component {
+    /// Returns whether this component of the source `storage` is a target's device, or the pool of its dataset.
+    /// `mount.lustre` records a device under its real name or its device mapper name.
+    pub fn holds(&self, device: &str) -> bool {
+        match self.kind.as_str() {
+            "pool" => Some(pool_of(device)) == self.name.as_deref(),
+            _ => Some(device) == self.name.as_deref() || device.strip_prefix("/dev/") == Some(&self.id),
+        }
+    }
+
     /// Creates a component that has only an id and a kind.
     pub fn new(id: impl Into<String>, kind: &str) -> Self {
         Self { id: id.into(), kind: kind.to_owned(), ..Self::default() }

@@ -12,6 +12,7 @@ pub struct Targets {
     pub has_mgs: bool,
     pub mgs_of: Vec<String>,
     pub restrictions: Vec<Restriction>,
+    pub backlogs: Vec<Backlog>,
     pub pools: Pools,
 }
 
@@ -49,6 +50,8 @@ pub struct Target {
     pub flags: Flags,
     pub bulk_io: Option<BulkIo>,
     pub changelog: Option<Changelog>,
+    /// The state of an MDT's HSM coordinator, such as `enabled` or `stopped`.
+    pub hsm_control: Option<String>,
 }
 
 /// The flags that a target reports about itself, as in `lfs df -v`. A flag is `None` if it is unreadable or
@@ -134,6 +137,19 @@ impl Changelog {
     }
 }
 
+/// An OST for which an MDT of this server has at least [`Backlog::MIN_CHANGES`] unsent changes. Most of them destroy the
+/// objects of deleted files.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Backlog {
+    pub target: String,
+    pub changes: u64,
+}
+
+impl Backlog {
+    /// The deletion of a large tree can queue a few million changes.
+    pub const MIN_CHANGES: u64 = 10_000_000;
+}
+
 /// A target on which an MDT of this server creates no objects.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Restriction {
@@ -150,6 +166,8 @@ pub enum RestrictionReason {
     Deactivated,
     NoCreate,
     NoSpace,
+    /// The OST has rejected the request for new objects with another error.
+    CreateFails,
     /// A reason that a newer observer reports.
     #[serde(other)]
     Unknown,

@@ -36,6 +36,42 @@ pub struct NamedFile {
     pub size: u64,
 }
 
+/// The body of a request for a listing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DirectoryRequest {
+    /// The directory, relative to the root of the file system. The root is the empty path.
+    pub path: String,
+}
+
+/// One level of a directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DirectoryListing {
+    pub entries: Vec<DirectoryEntry>,
+    /// The directory has more entries.
+    pub cut_off: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DirectoryEntry {
+    /// A name with control characters or invalid UTF-8 is quoted and escaped. In the usage, the empty name stands
+    /// for the files that are directly in the directory.
+    pub name: String,
+    /// Relative to the root. Null unless the path is valid UTF-8.
+    pub path: Option<String>,
+    /// The files at or below the path.
+    #[serde(flatten)]
+    pub amount: Amount,
+    /// Those of them that were deleted, and still have an archive copy.
+    pub files_with_copy: u64,
+    /// Only a part of these files was counted.
+    pub partial: bool,
+    /// A request for its path returns further entries.
+    pub can_be_listed: bool,
+    /// The latest deletion among the counted files. Null in the usage.
+    pub deleted: Option<Timestamp>,
+}
+
 /// The result of an undelete, or of its dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UndeleteResult {

@@ -14,6 +14,7 @@
 
 pub mod alerts;
 pub mod allocation;
+pub mod browse;
 pub mod catalog;
 pub mod condition;
 pub mod config;

@@ -1,15 +1,17 @@
 //! The reports that the Data page requests from a policy engine on demand, and their rows.
 
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 
 use coordinatool_http_client::address::segment;
-use coordinatool_policy_api::replies::RulePreview;
+use coordinatool_policy_api::replies::{DirectoryListing, RulePreview};
 use coordinatool_policy_api::survey::history::DailyUsage;
 use coordinatool_policy_api::survey::profiles::{OwnerKind, Profiles};
 use coordinatool_policy_api::survey::totals::{LargeFile, Totals, age_class_name, size_class_name};
 use coordinatool_policy_api::time::Timestamp;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::activity::ActorKind;
 use crate::auth::Role;
@@ -19,6 +21,9 @@ use crate::url::Url;
 
 /// Paths are private, as on the HSM page.
 pub(crate) const ROLE_FOR_PATHS: Role = Role::Operator;
+
+/// The parameter of a page's URL with the directory that it lists.
+pub(crate) const DIRECTORY_PARAMETER: &str = "in";
 
 /// A connection to one policy engine.
 pub(crate) struct Reports(Connection);
@@ -40,18 +45,33 @@ impl Reports {
 
     /// The caller has checked that `user` has [`ROLE_FOR_PATHS`].
     pub(crate) async fn largest(&mut self, user: &str) -> io::Result<Option<Vec<LargeFile>>> {
-        self.post("/api/v1/policy/largest", user).await
+        self.post("/api/v1/policy/largest", &Value::Null, user).await
+    }
+
+    /// Returns `None` if the engine has no sums for the subdirectories. The caller has checked that `user` has
+    /// [`ROLE_FOR_PATHS`].
+    pub(crate) async fn directories(
+        &mut self,
+        path: &str,
+        user: &str,
+    ) -> io::Result<Option<DirectoryListing>> {
+        self.post("/api/v1/policy/directories", &json!({"path": path}), user).await
+    }
+
+    /// The caller has checked that `user` has [`ROLE_FOR_PATHS`].
+    pub(crate) async fn deleted(&mut self, path: &str, user: &str) -> io::Result<DirectoryListing> {
+        self.post("/api/v1/policy/deleted", &json!({"path": path}), user).await
     }
 
     /// Returns `None` if the engine is still counting. The caller has checked that `user` has
     /// [`ROLE_FOR_PATHS`].
     pub(crate) async fn preview(&mut self, rule: &str, user: &str) -> io::Result<Option<RulePreview>> {
-        self.post(&format!("/api/v1/policy/rules/{}/preview", segment(rule)), user).await
+        self.post(&format!("/api/v1/policy/rules/{}/preview", segment(rule)), &Value::Null, user).await
     }
 
-    async fn post<T: DeserializeOwned>(&mut self, path: &str, user: &str) -> io::Result<T> {
+    async fn post<T: DeserializeOwned>(&mut self, path: &str, body: &Value, user: &str) -> io::Result<T> {
         let no_confirmation = "";
-        Ok(serde_json::from_value(self.0.post(path, &Value::Null, user, no_confirmation).await?)?)
+        Ok(serde_json::from_value(self.0.post(path, body, user, no_confirmation).await?)?)
     }
 }
 
@@ -104,10 +124,13 @@ pub(crate) fn profile_rows(profiles: &Profiles, by: &str) -> Option<Vec<(String,
     })
 }
 
-/// Returns the path relative to the mount point, or else the FID.
+/// Returns the path relative to the mount point, or else the FID. A path that is not UTF-8 is quoted and escaped,
+/// so that two such paths never look alike.
 pub(crate) fn path_or_fid(file: &LargeFile) -> String {
     match &file.path {
-        Some(path) => String::from_utf8_lossy(path).into_owned(),
+        Some(path) => {
+            str::from_utf8(path).map_or_else(|_| format!("{:?}", OsStr::from_bytes(path)), str::to_owned)
+        }
         None => file.fid.to_string(),
     }
 }

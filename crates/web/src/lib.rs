@@ -44,6 +44,7 @@ pub mod time;
 mod undelete;
 mod units;
 pub mod url;
+mod verdict;
 pub mod widget;
 
 pub use cli::{Options, main};

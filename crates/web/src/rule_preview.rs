@@ -1,5 +1,8 @@
 //! Describes what a policy rule would do once it is enabled.
 
+use std::time::Duration;
+
+use coordinatool_base::duration;
 use coordinatool_policy_api::file::Amount;
 use coordinatool_policy_api::replies::RulePreview;
 use coordinatool_policy_api::rule::RunEnd;
@@ -24,7 +27,34 @@ pub(crate) fn effects(rule: &RuleStatus) -> Vec<String> {
 /// itself must keep its format, because approvals are stored with it.
 fn without_empty_clauses(definition: &str) -> String {
     let clauses = definition.lines().filter(|line| *line != "exclude false");
-    clauses.map(|line| line.strip_suffix(" unless false").unwrap_or(line)).collect::<Vec<_>>().join("; ")
+    let clauses = clauses.map(|line| line.strip_suffix(" unless false").unwrap_or(line));
+    clauses
+        .map(|line| as_in_policy_file(line).unwrap_or_else(|| line.to_owned()))
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+/// Formats a line of settings that starts with a number of seconds, such as `age 86400 ignore_ctime false`. Returns
+/// `None` for any other line.
+fn as_in_policy_file(line: &str) -> Option<String> {
+    const DURATIONS: [&str; 5] = ["age", "notice", "quarantine", "grace", "empty_directories"];
+    let words: Vec<&str> = line.split(' ').collect();
+    if !DURATIONS.contains(words.first()?) {
+        return None;
+    }
+
+    let mut settings = Vec::new();
+    for pair in words.chunks(2) {
+        match *pair {
+            [_, "false"] => {}
+            [key, seconds] if DURATIONS.contains(&key) => {
+                settings
+                    .push(format!("{key}: {}", duration::exact(Duration::from_secs(seconds.parse().ok()?))));
+            }
+            _ => settings.push(pair.join(": ")),
+        }
+    }
+    Some(settings.join(", "))
 }
 
 /// Returns a text such as `2 files with 7 MiB`.
@@ -87,6 +117,10 @@ mod tests {
     fn exclusions_are_shown_only_if_they_exclude_something() {
         for (definition, expected) in [
             ("release\nwhen size > 1 unless false\nexclude false", "release; when size > 1"),
+            (
+                "age 2592000 ignore_ctime false\nnotice 60 quarantine 0",
+                "age: 30d; notice: 1min, quarantine: 0s",
+            ),
             (
                 "remove\nwhen true unless uid == 0\nexclude uid == 1",
                 "remove; when true unless uid == 0; exclude uid == 1",

@@ -130,6 +130,7 @@ pub const AREAS: &[Area] = &[
             REDIS,
             Program("chromedriver", "chromium-driver"),
             Program("chromium-headless-shell", "chromium-headless-shell"),
+            Program("prometheus", "prometheus"),
             Program("w3m", "w3m"),
         ],
         tools: &[Tool::Axe, Tool::OpenApiClient],

@@ -72,7 +72,7 @@ async fn run_subcommand(api: &Api, command: Command, completion_script: Completi
         Command::Manage(groups) => on_groups(api, groups, "manage").await,
         Command::Unmanage(groups) => on_groups(api, groups, "unmanage").await,
         Command::Move { group, to, acting: change_options } => {
-            let request = CommandRequest::group(&group, "move").with_some("to", to);
+            let request = CommandRequest::group(&full_name(api, group).await, "move").with_some("to", to);
             submit_and_wait(api, &[request], &change_options).await
         }
         Command::Start(target) => on_target(api, target, "start").await,
@@ -118,13 +118,41 @@ async fn run_subcommand(api: &Api, command: Command, completion_script: Completi
 }
 
 async fn on_groups(api: &Api, Groups { groups, acting: change_options }: Groups, verb: &str) -> Outcome {
-    let requests: Vec<_> = groups.iter().map(|group| CommandRequest::group(group, verb)).collect();
+    let mut requests = Vec::new();
+    for group in groups {
+        requests.push(CommandRequest::group(&full_name(api, group).await, verb));
+    }
     submit_and_wait(api, &requests, &change_options).await
 }
 
 async fn on_target(api: &Api, Target { target, acting: change_options }: Target, verb: &str) -> Outcome {
+    let target = full_name(api, target).await;
     let request = CommandRequest::at(verb, &target).with("target", target);
     submit_and_wait(api, &[request], &change_options).await
+}
+
+/// Completes the short name of a target, such as `OST0003`, to the name of its group. Any other name is
+/// returned unchanged, and the manager rejects it if it is unknown.
+async fn full_name(api: &Api, name: String) -> String {
+    if !name.starts_with("OST") && !name.starts_with("MDT") {
+        return name;
+    }
+    let Ok(status) = api.get::<Status>("/api/v1/ha/status").await else { return name };
+
+    let mut resources = status.groups.iter().flat_map(|group| &group.resources);
+    if resources.any(|resource| resource.id.as_str() == name) {
+        return name;
+    }
+    only_match(&name, status.groups.iter().map(|group| group.id.as_str())).map_or(name, str::to_owned)
+}
+
+/// Returns `None` if several file systems have such a target, or if a group has exactly this name.
+fn only_match<'a>(short_name: &str, groups: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let mut matching = groups.filter(|group| group.rsplit('-').next() == Some(short_name));
+    match (matching.next(), matching.next()) {
+        (Some(only), None) if only != short_name => Some(only),
+        _ => None,
+    }
 }
 
 async fn on_hosts(api: &Api, hosts: Hosts, verb: &str) -> Outcome {
@@ -176,6 +204,16 @@ async fn maintenance_request(api: &Api, object: Option<&str>, time: Duration) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_short_name_must_match_exactly_one_target() {
+        let groups = ["home-OST0000", "scratch-OST0000", "scratch-OST0001", "MDT0000", "home-MDT0000"];
+        for (name, expected) in
+            [("OST0001", Some("scratch-OST0001")), ("OST0000", None), ("OST000", None), ("MDT0000", None)]
+        {
+            assert_eq!(only_match(name, groups.into_iter()), expected, "{name}");
+        }
+    }
 
     #[test]
     fn a_short_maintenance_is_not_rounded_to_its_end() {

@@ -16,6 +16,8 @@ pub enum Kind {
     Mover,
     /// A file system with a daemon on this host.
     FileSystem,
+    /// A rule of the policy engine.
+    Rule,
     /// A Lustre server.
     Host,
     /// A resource group.
@@ -32,6 +34,7 @@ impl Kind {
         Some(match value {
             "MOVER" => Self::Mover,
             "FSNAME" => Self::FileSystem,
+            "RULE" | "RULE|FILE" => Self::Rule,
             "HOST" => Self::Host,
             "GROUP" => Self::Group,
             "RESOURCE" => Self::Resource,

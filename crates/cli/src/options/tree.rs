@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use coordinatool_cli_common::console::examples;
 use coordinatool_cli_common::copy::CopyCommand;
@@ -36,13 +36,14 @@ pub enum Command {
     ///
     /// The command shows the HSM daemons, the policy engines and the HA manager of this host. If
     /// /etc/coordinatool/services.conf exists, it shows the whole site: all services in that file with their
-    /// standbys, the movers, the agents and the expiry of the certificates. With --server, it shows the
-    /// services that listen on that host.
+    /// standbys, the movers, the agents, the alerts of the web UI and the expiry of the certificates.
+    /// With --server, it shows the services that listen on that host.
     ///
     /// The exit code is 1 if the status of a configured service is missing. Alerts change the exit code only
     /// with --nagios.
     #[command(after_help = examples(&[
         ("Show the site, or everything that runs on this host", "ctool status"),
+        ("Show the space and the load of all targets", "ctool status targets"),
         ("Watch another host", "ctool status --watch --server mgmt1"),
         ("Check the site from a monitoring system", "ctool status --nagios"),
     ]))]
@@ -133,7 +134,7 @@ pub enum Command {
     #[command(after_help = examples(&[
         ("Draft a file system on the free devices", "ctool fs discover --devices scratch"),
         ("After you review the draft, format and start the file system", "ctool fs create scratch"),
-        ("Set a parameter on all targets", "ctool fs param set max_dirty_mb=512"),
+        ("Set a parameter persistently", "ctool fs param set max_dirty_mb=512"),
     ]))]
     Fs(WithManager<ha::FsSubcommand>),
 
@@ -180,8 +181,8 @@ pub enum Command {
 
     /// Print a shell completion script
     ///
-    /// The scripts for bash, zsh and fish also complete the names of movers, file systems, hosts, groups and
-    /// resources. They query the daemon or manager, and give up after half a second. If no manager responds,
+    /// The scripts for bash, zsh and fish also complete the names of movers, file systems, rules, hosts,
+    /// groups and resources. They query the services, and give up after half a second. If no manager responds,
     /// they read the HA configuration instead.
     #[command(after_help = examples(&[
         ("Enable completion in the current bash", "source <(ctool completion bash)"),
@@ -200,6 +201,9 @@ pub enum CopyVerb {
 /// Options of `ctool status`.
 #[derive(Debug, Args)]
 pub struct OverviewOptions {
+    /// Show only this list of the web UI
+    #[arg(value_name = "LIST", conflicts_with_all = ["nagios", "server"])]
+    pub(crate) list: Option<SiteList>,
     /// Print a JSON object with `alerts` (of all services), `services` (of services.conf), `hsm` and `policy`
     /// (lists with the status of each daemon or engine), `ha` and `errors`
     #[arg(long)]
@@ -218,6 +222,16 @@ pub struct OverviewOptions {
     pub(crate) policy: PolicyEngineOptions,
     #[command(flatten)]
     pub(crate) daemon: DaemonOptions,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum SiteList {
+    /// The open incidents, each with its cause, its effects and the next step
+    Incidents,
+    /// The state, the space and the load of each MDT and OST
+    Targets,
+    /// The state and the targets of each server
+    Servers,
 }
 
 /// Options of `ctool support-bundle`.
@@ -259,7 +273,8 @@ pub struct CompletionOptions {
 
 /// Returns the clap definition of the tree, named after `program`.
 pub fn command(program: Program) -> clap::Command {
-    let root = Root::command().name(program.name()).bin_name(program.name());
+    let mut root = Root::command().name(program.name()).bin_name(program.name());
+    super::examples::add_to(&mut root);
     let help = help::overview(&root);
     root.override_help(help)
 }

@@ -37,8 +37,10 @@ enum Security {
     /// The service is an observer, which presents the certificate of the agent on the same server.
     Agent,
     /// For the web UI. This client does not verify the server's certificate, and presents no certificate
-    /// itself. The web UI's certificate is often self-issued, and only the login page is requested.
+    /// itself. The web UI's certificate is often self-issued, and only public data is requested.
     Anonymous,
+    /// For the web UI at a site with certificates. Both sides show the one from the site's authority.
+    WebApi,
 }
 
 impl Endpoint {
@@ -48,6 +50,10 @@ impl Endpoint {
 
     pub(super) fn of_web_ui(address: &HostPort) -> Self {
         Self { security: Security::Anonymous, ..Self::of_api(address) }
+    }
+
+    pub(super) fn with_certificate(&self) -> Self {
+        Self { security: Security::WebApi, ..self.clone() }
     }
 
     pub(super) fn of_observer(name: &str, address: &HostPort, uses_tls: bool) -> Self {
@@ -172,6 +178,7 @@ impl Client {
                 return external::client_config(AnyCertificate).map(Some).map_err(io::Error::other);
             }
             (Security::Api, Some(identity)) => identity.api_client_config(host),
+            (Security::WebApi, Some(identity)) => identity.web_api_client_config(),
             (Security::Agent, Some(identity)) => {
                 identity.client_config(&[&endpoint.name, host], &Trust::default())
             }

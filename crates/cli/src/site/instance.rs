@@ -62,7 +62,7 @@ impl Kind {
             Self::PolicyEngine => "/api/v1/policy/status",
             Self::HaManager | Self::Agent => "/api/v1/ha/status",
             Self::Observer => report::PATH,
-            Self::WebUi => "/login",
+            Self::WebUi => coordinatool_web_api::SUMMARY_PATH,
         }
     }
 }
@@ -118,15 +118,12 @@ pub(super) async fn query_all(client: &Client, kind: Kind, endpoints: Vec<Endpoi
 }
 
 impl Instance {
+    pub(super) fn without_response(kind: Kind, endpoint: Endpoint) -> Self {
+        Self { kind, endpoint, state: State::Running, version: None, certificate_expiry: None, status: None }
+    }
+
     pub(super) fn new(kind: Kind, endpoint: Endpoint, response: Result<Response, FetchError>) -> Self {
-        let mut instance = Self {
-            kind,
-            endpoint,
-            state: State::Running,
-            version: None,
-            certificate_expiry: None,
-            status: None,
-        };
+        let mut instance = Self::without_response(kind, endpoint);
         let state = response.and_then(|response| instance.read(&response));
         instance.state = state.unwrap_or_else(|error| State::Unreachable(error.to_string()));
         instance
@@ -174,7 +171,7 @@ impl Instance {
     }
 
     /// Returns the host and the state, for a message.
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match &self.state {
             State::Degraded(cause) | State::Unreachable(cause) => format!("{}: {cause}", self.endpoint.name),
             state => format!("{}: {}", self.endpoint.name, state.name()),

@@ -9,6 +9,7 @@ pub(crate) mod client;
 pub(crate) mod instance;
 pub(crate) mod problems;
 pub(crate) mod table;
+pub(crate) mod web_ui;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,6 +25,7 @@ use serde_json::Value;
 use self::certificates::Certificates;
 use self::client::{Client, Endpoint};
 use self::instance::{Instance, Kind, State};
+use self::web_ui::WebVerdict;
 use crate::hsm::failover::{STATUS_TAKEOVER_TIMEOUT, query_status};
 use crate::options::common::{DaemonOptions, PolicyEngineOptions};
 use crate::outcome::CommandError;
@@ -40,6 +42,7 @@ pub(crate) struct Site {
     pub ha: Vec<Group>,
     pub observers: Vec<Instance>,
     pub web: Vec<Instance>,
+    pub web_verdict: Option<WebVerdict>,
     pub certificates: Certificates,
 }
 
@@ -75,8 +78,26 @@ pub(crate) fn open(certificate: Option<&Path>, timeout: Duration) -> Result<Opti
         let path = services.path.display();
         let loaded = load_identity(certificate);
         identity = Some(loaded.map_err(|error| format!("cannot query the services in {path}: {error}"))?);
+    } else if !services.web.is_empty() {
+        // Only the web UI knows whether it needs one.
+        identity = load_identity(certificate).ok();
     }
     Ok(Some((services, Client::new(identity, timeout))))
+}
+
+/// Queries only the web UIs. Returns `None` if none is listed.
+///
+/// # Errors
+/// See [`open`].
+pub(crate) async fn query_web_uis(
+    certificate: Option<&Path>,
+) -> Result<Option<(Vec<Instance>, Option<WebVerdict>)>> {
+    match open(certificate, QUERY_TIMEOUT)? {
+        Some((services, client)) if !services.web.is_empty() => {
+            Ok(Some(web_ui::query_all(&client, services.web.iter().map(Endpoint::of_web_ui).collect()).await))
+        }
+        _ => Ok(None),
+    }
 }
 
 pub(crate) fn observers(services: &Services) -> Vec<Endpoint> {
@@ -92,16 +113,16 @@ impl Site {
     pub(crate) async fn query(certificate: Option<&Path>, timeout: Duration) -> Result<Option<Self>> {
         let Some((services, client)) = open(certificate, timeout)? else { return Ok(None) };
         let web = services.web.iter().map(Endpoint::of_web_ui).collect();
-        let (hsm, policy, ha, observers, web) = tokio::join!(
+        let (hsm, policy, ha, observers, (web, web_verdict)) = tokio::join!(
             query_groups(&client, Kind::HsmDaemon, &services.hsm, certificate),
             query_groups(&client, Kind::PolicyEngine, &services.policy, certificate),
             query_groups(&client, Kind::HaManager, &services.ha, certificate),
             instance::query_all(&client, Kind::Observer, observers(&services)),
-            instance::query_all(&client, Kind::WebUi, web),
+            web_ui::query_all(&client, web),
         );
 
         let certificates = Certificates::issued_by_setup(&services.path);
-        let mut site = Self { client, hsm, policy, ha, observers, web, certificates };
+        let mut site = Self { client, hsm, policy, ha, observers, web, web_verdict, certificates };
         let presented: Vec<_> = site.instances().filter_map(Instance::known_certificate).collect();
         site.certificates.known.extend(presented);
         Ok(Some(site))

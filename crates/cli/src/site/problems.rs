@@ -5,9 +5,11 @@ use std::time::SystemTime;
 
 use coordinatool_alert::Severity;
 use coordinatool_cli_common::text::{count, fold};
+use coordinatool_web_api::Summary;
 
 use super::certificates::{Certificates, KnownCertificate, SECONDS_PER_DAY, WARNING_PERIOD, date};
 use super::instance::{Instance, Kind, State};
+use super::web_ui::WebVerdict;
 use super::{Group, Site};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,16 +33,48 @@ impl Problem {
 impl Site {
     /// Returns the problems, most urgent first. If no instance of a group has returned a status, the group is
     /// left out. The callers report such a group in the same way as a local service that is down.
-    pub(crate) fn problems(&self, now: SystemTime) -> Vec<Problem> {
+    ///
+    /// A problem about which `web_ui` has an alert is left out too.
+    pub(crate) fn problems(&self, web_ui: Option<&WebVerdict>, now: SystemTime) -> Vec<Problem> {
         let responding_groups = self.groups().filter(|group| group.status.is_ok());
         let instances = responding_groups.flat_map(|group| &group.instances);
+        let observers = self.observers.iter().filter(|observer| !is_judged_by(web_ui, observer));
 
-        let mut problems = of_instances(instances.chain(&self.observers).chain(&self.web));
-        problems.extend(self.policy.iter().filter_map(no_active_engine));
+        let mut problems = of_instances(instances.chain(observers).chain(&self.web));
+        if let Some(WebVerdict::Numbers { summary, url }) = web_ui {
+            problems.extend(of_summary(summary, url));
+        }
+        let engines =
+            self.policy.iter().filter(|group| !web_ui.is_some_and(|web_ui| web_ui.knows_outage_of(group)));
+        problems.extend(engines.filter_map(no_active_engine));
         problems.extend(of_certificates(&self.certificates, now));
         problems.sort_by_key(|problem| problem.severity);
         problems
     }
+}
+
+/// The web UI knows whether a server's downtime is planned. But an observer that only this host cannot reach is a
+/// problem of this host.
+fn is_judged_by(web_ui: Option<&WebVerdict>, observer: &Instance) -> bool {
+    let Some(WebVerdict::Full(report)) = web_ui else { return false };
+    let Some(server) = report.servers.iter().find(|server| server.name == observer.endpoint.name) else {
+        return false;
+    };
+    !(server.responding && matches!(observer.state, State::Unreachable(_)))
+}
+
+fn of_summary(summary: &Summary, url: &str) -> impl Iterator<Item = Problem> {
+    let numbers = [
+        (Severity::Critical, summary.critical, "critical alert"),
+        (Severity::Warning, summary.warning, "warning"),
+    ];
+    numbers.into_iter().filter(|(_, number, _)| *number > 0).map(move |(severity, number, noun)| Problem {
+        service: Some(Kind::WebUi),
+        severity,
+        hosts: Vec::new(),
+        text: format!("the web UI has {}", count(number as u64, noun)),
+        fix: format!("open {url}"),
+    })
 }
 
 /// Returns the problems of unreachable and degraded instances. Hosts with the same cause are reported

@@ -1,5 +1,7 @@
 //! `ctool status`: the status of the services on one host, or of the whole site.
 
+mod alerts;
+mod lists;
 mod query;
 mod report;
 
@@ -13,12 +15,15 @@ use coordinatool_cli_common::table::screen;
 use self::query::collect;
 pub(crate) use self::query::is_not_served;
 use crate::nagios;
-use crate::options::tree::OverviewOptions;
+use crate::options::tree::{OverviewOptions, SiteList};
 use crate::outcome::{CommandResult, Outcome, block_on, exit_code, print_json, runtime};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(options: &OverviewOptions) -> ExitCode {
+    if let Some(list) = options.list {
+        return exit_code(block_on(show_list(list, options)));
+    }
     if !options.nagios {
         return exit_code(block_on(show(options)));
     }
@@ -44,6 +49,24 @@ async fn show(options: &OverviewOptions) -> CommandResult {
 
         if !options.watch {
             return Ok(if report.errors.is_empty() { Outcome::Done } else { Outcome::Failed });
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
+}
+
+async fn show_list(list: SiteList, options: &OverviewOptions) -> CommandResult {
+    loop {
+        let report = lists::query(options).await?;
+        if options.json {
+            print_json(&lists::as_json(list, &report))?;
+        } else if options.watch {
+            print(&screen(&lists::render(list, &report), io::stdout().is_terminal()));
+        } else {
+            print(&lists::render(list, &report));
+        }
+
+        if !options.watch {
+            return Ok(Outcome::Done);
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
     }

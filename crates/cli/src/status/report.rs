@@ -2,20 +2,22 @@
 
 use std::time::SystemTime;
 
-use coordinatool_alert::Severity;
 use coordinatool_cli_common::api::ApiError;
 use coordinatool_cli_common::table::{columns, folded};
 use coordinatool_cli_common::text::{count, one_line};
 use coordinatool_policy_api::alerts::Severity as PolicySeverity;
 use coordinatool_policy_api::status::Status as PolicyStatus;
+use coordinatool_web_api::{MonitoredService, SiteAlert, SiteReport};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::alerts::{self, Alert, label};
 use crate::nagios::State;
 use crate::output::status::render_status;
 use crate::site::instance::Kind;
 use crate::site::problems::Problem;
 use crate::site::table::{self, Row};
+use crate::site::web_ui::WebVerdict;
 use crate::site::{Group, Site};
 
 /// The combined status. Each service's part is the API's response, unchanged, unless only a standby
@@ -37,6 +39,13 @@ pub(super) struct Report {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     other_ha: Vec<Value>,
     pub errors: Vec<Error>,
+    /// What the web UI cannot check, although no alert explains that.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unknown: Vec<String>,
+    #[serde(skip)]
+    web_alerts: Vec<SiteAlert>,
+    #[serde(skip)]
+    monitored_by_web_ui: Vec<MonitoredService>,
     #[serde(skip)]
     site_problems: Vec<Problem>,
     #[serde(skip)]
@@ -50,6 +59,8 @@ pub(super) enum Error {
     Down(String),
     /// The status cannot be queried, but the service may well be running.
     CannotQuery(String),
+    /// The service is down, and the web UI has an alert about that. Only the alert counts, because it may be muted.
+    KnownToWebUi(String),
 }
 
 impl Error {
@@ -58,78 +69,8 @@ impl Error {
     }
 
     pub(super) fn text(&self) -> &str {
-        let (Self::Down(text) | Self::CannotQuery(text)) = self;
+        let (Self::Down(text) | Self::CannotQuery(text) | Self::KnownToWebUi(text)) = self;
         text
-    }
-}
-
-/// An alert in a format that is common to all services. The services themselves report alerts with different
-/// field names and units of time.
-#[derive(Debug, Serialize)]
-struct Alert {
-    /// `None` for a certificate.
-    service: Option<Kind>,
-    level: Severity,
-    text: String,
-    fix: Option<String>,
-    started_ms: Option<i64>,
-}
-
-/// The alerts in a service's status. This type can parse the status of every service, from every release.
-#[derive(Deserialize)]
-struct ReceivedAlerts {
-    #[serde(default)]
-    alerts: Vec<ReceivedAlert>,
-}
-
-#[derive(Deserialize)]
-struct ReceivedAlert {
-    severity: ReceivedSeverity,
-    text: Option<String>,
-    /// Policy engines of earlier releases send the alert's text in this field.
-    message: Option<String>,
-    /// The host or group of an HA alert, which its text does not repeat.
-    object: Option<String>,
-    command: Option<String>,
-    started_ms: Option<i64>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum ReceivedSeverity {
-    #[serde(alias = "error")]
-    Critical,
-    Warning,
-}
-
-impl ReceivedAlert {
-    fn of(self, service: Kind) -> Alert {
-        let text = self.text.or(self.message).unwrap_or_default();
-        Alert {
-            service: Some(service),
-            level: match self.severity {
-                ReceivedSeverity::Critical => Severity::Critical,
-                ReceivedSeverity::Warning => Severity::Warning,
-            },
-            text: match self.object {
-                Some(object) => format!("{object}: {text}"),
-                None => text,
-            },
-            fix: self.command.map(|command| format!("run `{command}`")),
-            started_ms: self.started_ms,
-        }
-    }
-}
-
-impl From<&Problem> for Alert {
-    fn from(problem: &Problem) -> Self {
-        Self {
-            service: problem.service,
-            level: problem.severity,
-            text: problem.describe(),
-            fix: Some(problem.fix.clone()),
-            started_ms: None,
-        }
     }
 }
 
@@ -149,11 +90,27 @@ impl Report {
         self.hsm.extend(statuses_of(&site.hsm));
         self.policy.extend(statuses_of(&site.policy));
         statuses_of(&site.ha).for_each(|status| self.add_cluster(status));
-        self.errors.extend(site.groups().filter_map(|group| group.status.clone().err()).map(Error::Down));
+        for group in site.groups() {
+            let Err(cause) = group.status.clone() else { continue };
+            let is_known = site.web_verdict.as_ref().is_some_and(|web_ui| web_ui.knows_outage_of(group));
+            self.errors.push(if is_known { Error::KnownToWebUi(cause) } else { Error::Down(cause) });
+        }
 
         self.services = site.rows();
-        self.site_problems = site.problems(now);
+        self.site_problems = site.problems(site.web_verdict.as_ref(), now);
         self.first_expiry = site.certificates.describe_first_expiry();
+        match &site.web_verdict {
+            Some(WebVerdict::Full(report)) => {
+                self.web_alerts.clone_from(&report.alerts);
+                self.monitored_by_web_ui.clone_from(&report.services);
+                self.unknown = unknown_parts(report);
+            }
+            Some(WebVerdict::Numbers { summary, url }) if summary.is_partly_unknown => {
+                self.unknown.push(format!("the web UI lacks current data; open {url}"));
+            }
+            Some(WebVerdict::Withheld(cause)) => self.unknown.push(cause.clone()),
+            _ => {}
+        }
     }
 
     fn statuses(&self) -> impl Iterator<Item = (Kind, &Value)> {
@@ -168,8 +125,8 @@ impl Report {
         let mut alerts: Vec<Alert> = self.site_problems.iter().map(Alert::from).collect();
         let mut errors = Vec::new();
         for (service, status) in self.statuses() {
-            match ReceivedAlerts::deserialize(status) {
-                Ok(received) => alerts.extend(received.alerts.into_iter().map(|alert| alert.of(service))),
+            match alerts::of_service(service, status) {
+                Ok(received) => alerts.extend(received),
                 Err(error) => {
                     let text = format!("cannot read the alerts of the {}: {error}", service.label());
                     errors.push(Error::CannotQuery(text));
@@ -177,24 +134,33 @@ impl Report {
             }
         }
 
-        alerts.sort_by_key(|alert| alert.level);
+        alerts::merge(&mut alerts, &self.web_alerts, &self.monitored_by_web_ui);
+        alerts.sort_by_key(|alert| (!alert.state.counts(), alert.level));
         self.alerts = alerts;
         self.errors.extend(errors);
     }
 
     /// Returns the errors and alerts for a monitoring system.
     pub(super) fn problems(&self) -> Vec<(State, String)> {
-        let errors = self.errors.iter().map(|error| match error {
-            Error::Down(text) => (State::Critical, text.clone()),
-            Error::CannotQuery(text) => (State::Unknown, text.clone()),
+        let errors = self.errors.iter().filter_map(|error| match error {
+            Error::Down(text) => Some((State::Critical, text.clone())),
+            Error::CannotQuery(text) => Some((State::Unknown, text.clone())),
+            Error::KnownToWebUi(_) => None,
         });
-        errors.chain(self.alerts.iter().map(|alert| (alert.level.into(), alert.text.clone()))).collect()
+        let unknown = self.unknown.iter().map(|text| (State::Unknown, text.clone()));
+        let alerts = self.alerts.iter().filter(|alert| alert.state.counts());
+        errors.chain(unknown).chain(alerts.map(|alert| (alert.level.into(), alert.text.clone()))).collect()
     }
 
     /// Describes a report without problems.
     pub(super) fn describe_health(&self) -> String {
         let services = self.services.len().max(self.statuses().count());
-        format!("no alerts in {}", count(services as u64, "service"))
+        let silent = if self.alerts.is_empty() {
+            String::new()
+        } else {
+            format!(", apart from {} muted or planned", self.alerts.len())
+        };
+        format!("no alerts in {}{silent}", count(services as u64, "service"))
     }
 
     /// Renders one section for each service. A status that cannot be parsed is added to the errors instead.
@@ -218,13 +184,21 @@ impl Report {
     fn render_site(&self) -> String {
         const INDENT: usize = 10;
         let mut text = String::new();
-        for problem in &self.site_problems {
-            let severity = if problem.severity == Severity::Critical { "CRITICAL" } else { "WARNING" };
-            let problem_line = format!("{severity:INDENT$}{}", one_line(&problem.describe()));
-            let fix_line = format!("{:INDENT$}-> {}", "", problem.fix);
-            for line in [problem_line, fix_line] {
-                text += &(folded(&line, INDENT, columns()) + "\n");
+        let mut add = |label: &str, line: String| {
+            text += &(folded(&format!("{label:INDENT$}{}", one_line(&line)), INDENT, columns()) + "\n");
+        };
+
+        // The section of a service has its own alerts, but not their states in the web UI.
+        for alert in self.alerts.iter().filter(|alert| !alert.is_in_section || !alert.state.counts()) {
+            add(&label(alert.level, alert.state), alert.text.clone());
+            if alert.state.counts()
+                && let Some(fix) = &alert.fix
+            {
+                add("", format!("-> {fix}"));
             }
+        }
+        for reason in &self.unknown {
+            add("UNKNOWN", reason.clone());
         }
 
         text += &table::render(&self.services, columns());
@@ -233,6 +207,17 @@ impl Report {
         }
         text
     }
+}
+
+fn unknown_parts(report: &SiteReport) -> Vec<String> {
+    let file_systems = report.file_systems.iter();
+    let mut parts: Vec<_> = file_systems
+        .filter_map(|one| Some(format!("{}: {}", one.name, one.unknown_because.as_ref()?)))
+        .collect();
+    if parts.is_empty() && report.summary.is_partly_unknown {
+        parts.push("the web UI lacks current data; open its dashboard".to_owned());
+    }
+    parts
 }
 
 fn statuses_of(groups: &[Group]) -> impl Iterator<Item = Value> {

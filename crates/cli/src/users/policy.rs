@@ -1,6 +1,6 @@
 //! `ctool find`, `du` and `undelete` for an ordinary user. The policy engine runs them.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -24,15 +24,15 @@ use crate::outcome::{CommandError, exit_code, runtime};
 /// Runs the command. An ordinary user's `find`, `du` or `undelete` goes to the policy engine if
 /// `user_service` lists one and the user has not selected a policy file. Otherwise `coordinatool-policy` runs
 /// on this host.
-pub(crate) fn run(command: DataCommand) -> ExitCode {
+pub(crate) fn run(command: DataCommand, args: &[OsString]) -> ExitCode {
     let (has_policy_option, verb) = match command {
         DataCommand::Find(options) => (options.search.common.policy.is_some(), UserVerb::Find(options)),
         DataCommand::Du(options) => (options.search.common.policy.is_some(), UserVerb::Du(options)),
         DataCommand::Undelete(options) => (options.common.policy.is_some(), UserVerb::Undelete(options)),
-        _ => return external::exec(POLICY_ENGINE),
+        _ => return external::exec_with(POLICY_ENGINE, args),
     };
     if is_root() || has_policy_option || std::env::var_os(PATH_ENV).is_some() {
-        return external::exec(POLICY_ENGINE);
+        return external::exec_with(POLICY_ENGINE, args);
     }
 
     let result = match Services::load(Service::Policy, &LocalDaemon::default()) {
@@ -42,7 +42,7 @@ pub(crate) fn run(command: DataCommand) -> ExitCode {
             if File::open(DEFAULT_PATH).is_err() {
                 print_error(HOW_TO_ENABLE);
             }
-            return external::exec(POLICY_ENGINE);
+            return external::exec_with(POLICY_ENGINE, args);
         }
         Err(error) => Err(error),
     };

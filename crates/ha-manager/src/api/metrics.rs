@@ -149,6 +149,15 @@ fn add_groups(page: &mut Page, status: &DetailedStatus) {
         page.value(&[("group", group.id.as_str())], f64::from(group.managed));
     }
 
+    let help = "1 if an operator has stopped the resource's group.";
+    page.family("lustre_ha_resource_stopped", Kind::Gauge, help);
+    for group in &status.groups {
+        for resource in &group.resources {
+            let labels = [("group", group.id.as_str()), ("resource", resource.id.as_str())];
+            page.value(&labels, f64::from(group.stopped_by_operator));
+        }
+    }
+
     let help = "Recent failures of the resource that count towards its failure limits.";
     page.family("lustre_ha_resource_failures", Kind::Gauge, help);
     for resource in status.groups.iter().flat_map(|group| &group.resources) {

@@ -16,8 +16,9 @@ const MIN_SECONDS: u64 = 10;
 /// of that pause. See [`Series::has_ended`].
 const MIN_PAUSE_SECONDS: u64 = 60;
 const MAX_PAUSE_SECONDS: u64 = 660;
-/// If a message has been repeating for this long, it counts as normal for the host and is no longer reported.
+/// If a routine message has been repeating for this long, it is no longer reported.
 const USUAL_AFTER_SECONDS: u64 = 3600;
+/// For local errors and for the other messages each, so that a flood of routine messages hides no error.
 const MAX_SERIES: usize = 256;
 const MAX_ORIGIN_BYTES: usize = 128;
 
@@ -27,6 +28,7 @@ pub(super) struct MessageKind {
     /// The place in Lustre's source, or else the first word, which is often a code such as `137-5:`.
     origin: String,
     target: Option<String>,
+    is_local_error: bool,
 }
 
 impl MessageKind {
@@ -46,8 +48,19 @@ impl MessageKind {
         if is_summary || origin.len() > MAX_ORIGIN_BYTES {
             return None;
         }
-        Some(Self { origin: origin.to_owned(), target: first_target(text) })
+        Some(Self {
+            origin: origin.to_owned(),
+            target: first_target(text),
+            is_local_error: is_local_error(text),
+        })
     }
+}
+
+/// A client that crashes or reboots makes the servers log errors about it, for as long as it is down. Those are errors
+/// of LNet, or they have a NID, or the dump of a request (`DEBUG_REQ`) or of a lock (`LDLM_ERROR`). The callbacks of
+/// transfers name no peer (ptlrpc/events.c).
+fn is_local_error(text: &str) -> bool {
+    text.starts_with("LustreError: ") && !["@", " ### ", "(events.c:"].iter().any(|sign| text.contains(sign))
 }
 
 /// The repetitions of one kind of message. The times are Unix times.
@@ -72,8 +85,9 @@ impl Series {
         now.abs_diff(self.last) > expected_pause.clamp(MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS)
     }
 
-    fn is_notable(self) -> bool {
-        self.messages >= MIN_MESSAGES && (MIN_SECONDS..USUAL_AFTER_SECONDS).contains(&self.seconds())
+    fn is_notable(self, kind: &MessageKind) -> bool {
+        let is_usual = !kind.is_local_error && self.seconds() >= USUAL_AFTER_SECONDS;
+        self.messages >= MIN_MESSAGES && self.seconds() >= MIN_SECONDS && !is_usual
     }
 }
 
@@ -90,18 +104,22 @@ impl RecurringMessages {
                 series.messages = series.messages.saturating_add(1);
                 series.last = at;
             }
-        } else if self.0.len() < MAX_SERIES {
+        } else if self.0.keys().filter(|other| other.is_local_error == kind.is_local_error).count()
+            < MAX_SERIES
+        {
             self.0.insert(kind, Series { first: at, last: at, messages: 1 });
         }
     }
 
     pub(super) fn current(&self, now: u64) -> Vec<RecurringMessage> {
-        let current = self.0.iter().filter(|(_, series)| series.is_notable() && !series.has_ended(now));
+        let current =
+            self.0.iter().filter(|(kind, series)| series.is_notable(kind) && !series.has_ended(now));
         current
             .map(|(kind, series)| RecurringMessage {
                 target: kind.target.clone(),
                 age_seconds: now.saturating_sub(series.first),
                 quiet_seconds: now.saturating_sub(series.last),
+                is_local_error: kind.is_local_error,
             })
             .collect()
     }
@@ -129,6 +147,37 @@ mod tests {
     }
 
     #[test]
+    fn only_an_error_without_a_peer_is_still_reported_after_hours() {
+        for (text, is_reported) in [
+            (
+                "LustreError: 4:0:(mdt_identity.c:110:mdt_identity_do_upcall()) a-MDT0000: error invoking upcall: rc -2",
+                true,
+            ),
+            ("Lustre: 4:0:(mdd_dir.c:1:f()) a-MDT0000: a warning", false),
+            (
+                "LustreError: 137-5: a-OST0001_UUID: not available for connect from 10.0.0.9@o2ib (no target)",
+                false,
+            ),
+            ("LustreError: 9:0:(ldlm_lib.c:3556:target_bulk_io()) @@@ network error on bulk WRITE", false),
+            (
+                "LustreError: 9:0:(events.c:465:server_bulk_callback()) event type 5, status -103, desc 00000000",
+                false,
+            ),
+            ("LustreError: 9:0:(ldlm_lockd.c:1:f()) ### lock on destroyed export", false),
+            (
+                "LNetError: 9:0:(o2iblnd_cb.c:3358:kiblnd_check_txs_locked()) Timed out tx: active_txs, 0 seconds",
+                false,
+            ),
+        ] {
+            let mut recurring = RecurringMessages::default();
+            for at in (0..=7200).step_by(30) {
+                recurring.add(MessageKind::of(text, 3).unwrap(), at);
+            }
+            assert_eq!(recurring.current(7200).len(), usize::from(is_reported), "{text}");
+        }
+    }
+
+    #[test]
     fn a_series_is_reported_while_it_is_new_and_continues() {
         let with_backoff = [0, 1, 3, 7, 15, 31, 63, 127, 255, 511, 1023];
         let for_hours: Vec<u64> = with_backoff.into_iter().chain((1623..5000).step_by(600)).collect();
@@ -144,7 +193,8 @@ mod tests {
         ] {
             let mut recurring = RecurringMessages::default();
             for at in times {
-                recurring.add(MessageKind { origin: "a.c".to_owned(), target: None }, *at);
+                recurring
+                    .add(MessageKind { origin: "a.c".to_owned(), target: None, is_local_error: false }, *at);
             }
             assert_eq!(recurring.current(now).len(), usize::from(is_reported), "{why}");
         }

@@ -4,6 +4,7 @@
 pub mod output;
 
 use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -89,7 +90,14 @@ pub async fn query(path: &Path, deadline: Duration) -> Result<Reading, PluginErr
     let components = output::parse(&run(path, deadline).await?)?;
     let source = source(&path.file_name().unwrap_or_default().to_string_lossy());
     let mut metrics = Metrics::default();
-    components.iter().for_each(|component| component::measure(component, &source, &mut metrics));
+    // A plugin's volumes are those components that a server can find by their WWID, and that nothing is built on.
+    let parts: HashSet<_> = components.iter().flat_map(|component| &component.depends_on).collect();
+    component::measure(
+        &components,
+        &source,
+        |one| one.wwid.is_some() && !parts.contains(&one.id),
+        &mut metrics,
+    );
     Ok(Reading { facts: json!(ComponentList { components }), metrics })
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_observer_api::targets::{Flags, Pools, Restriction, RestrictionReason};
+use coordinatool_observer_api::targets::{Backlog, Flags, Pools, Restriction, RestrictionReason};
 use rustix::io::Errno;
 
 use crate::parameters::Parameters;
@@ -34,10 +34,32 @@ pub(crate) fn restriction(
     let reason = match (active, max_create_count) {
         (Some(0), _) => RestrictionReason::Deactivated,
         (_, Some(0)) => RestrictionReason::NoCreate,
-        (_, Some(_)) if status() == Some(-Errno::NOSPC.raw_os_error()) => RestrictionReason::NoSpace,
+        (_, Some(_)) => reason_of_status(status()?)?,
         _ => return None,
     };
-    Some(Restriction { target: osp.rsplitn(3, '-').nth(2)?.to_owned(), osp: osp.to_owned(), reason })
+    Some(Restriction { target: target_of(osp)?, osp: osp.to_owned(), reason })
+}
+
+/// `status` is the result of the latest request for new objects (`osp_precreate_send`, lustre/osp/osp_precreate.c).
+fn reason_of_status(status: i32) -> Option<RestrictionReason> {
+    // A device starts with EAGAIN, and has the others while it has no connection (`osp_import_event`).
+    let is = |errno: Errno| status == -errno.raw_os_error();
+    if status == 0 || [Errno::AGAIN, Errno::NODEV, Errno::NOTCONN].into_iter().any(is) {
+        return None;
+    }
+    Some(if is(Errno::NOSPC) { RestrictionReason::NoSpace } else { RestrictionReason::CreateFails })
+}
+
+pub(crate) fn backlog(parameters: &Parameters, osp: &str) -> Option<Backlog> {
+    let changes = parameters.number(&format!("osp/{osp}/sync_changes"))?;
+    if changes < Backlog::MIN_CHANGES {
+        return None;
+    }
+    Some(Backlog { target: target_of(osp)?, changes })
+}
+
+fn target_of(osp: &str) -> Option<String> {
+    osp.rsplitn(3, '-').nth(2).map(str::to_owned)
 }
 
 /// Removes the restrictions of the MDTs that are not running. An MDT deactivates all its OSTs while it is

@@ -118,6 +118,11 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
         has_mgs: parameters.names("mgs").contains("MGS"),
         mgs_of: file_systems.into_iter().collect(),
         restrictions,
+        backlogs: parameters
+            .names("osp")
+            .iter()
+            .filter_map(|osp| allocation::backlog(parameters, osp))
+            .collect(),
         pools,
     })
 }
@@ -135,6 +140,19 @@ fn mounted_targets(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
         }
     }
     targets
+}
+
+/// Returns the block devices and datasets of the mounted targets.
+pub(super) fn mounted_devices(parameters: &Parameters) -> Vec<String> {
+    let mut devices = Vec::new();
+    for directory in parameters.names("").iter().filter(|name| name.starts_with("osd-")) {
+        for name in parameters.names(directory) {
+            devices.extend(
+                parameters.text(&format!("{directory}/{name}/mntdev")).map(|text| text.trim().to_owned()),
+            );
+        }
+    }
+    devices
 }
 
 fn add_lock_metrics(parameters: &Parameters, metrics: &mut Metrics) {
@@ -254,6 +272,7 @@ fn read_target(
         flags: allocation::flags(parameters, &service, &osd),
         bulk_io,
         changelog: if component == "mdt" { read_changelog(parameters, &name, metrics) } else { None },
+        hsm_control: parameters.text(&format!("{service}/hsm_control")).map(|state| state.trim().to_owned()),
         recovery,
         name,
     }

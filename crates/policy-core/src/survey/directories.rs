@@ -1,4 +1,4 @@
-//! The sums for the directories near the root, from which `ctool du` answers without reading the files.
+//! The sums for the directories near the root, from which `ctool du` and the web UI answer without reading the files.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ use crate::ports::{Index, Result};
 /// The levels below the root whose directories get sums, if there are few enough of them.
 const MAX_DEPTH: usize = 3;
 const MAX_DIRECTORIES: usize = 20_000;
+const MAX_DIRECTORIES_IF_SHORTENED: usize = 2_000;
 /// The limit on cached parent directories. A full cache takes about 13 MiB.
 const MAX_CACHED_PARENTS: usize = 400_000;
 
@@ -112,6 +113,13 @@ impl DirectorySums {
             merged.add_to_directory(path, &self.totals[*position]);
         }
         *self = merged;
+    }
+
+    pub(super) fn shortened(mut self) -> Self {
+        while self.totals.len() > MAX_DIRECTORIES_IF_SHORTENED {
+            self.merge_deepest_level();
+        }
+        self
     }
 
     pub(super) fn finish(self) -> Directories {

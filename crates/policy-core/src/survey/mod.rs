@@ -234,9 +234,9 @@ impl Pass {
             history::put(&mut transaction, &profiles)?;
         }
 
-        // A small index is surveyed every few seconds, and nothing would read its sums by directory.
+        // A small index is surveyed every few seconds, so its report must be small.
         let is_large = profiles.total.all.files >= LARGE_INDEX_FILES;
-        let directories = if is_large { self.directories.finish() } else { Directories::default() };
+        let directories = if is_large { self.directories } else { self.directories.shortened() }.finish();
         let content = Report { profiles, largest: self.largest.into_largest_first(), directories };
         documents::commit(index, Report::KEY, &Versioned { version: VERSION, content }, transaction)
     }

@@ -3,6 +3,8 @@
 mod files;
 mod for_api;
 
+use std::path::Path;
+
 use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::policy::PreviewOptions;
 use coordinatool_cli_common::table::Table;
@@ -61,9 +63,10 @@ struct ListedFile<'a> {
 /// Shows what the rules would take according to the index, and changes nothing. The exit code is a failure if
 /// the index is incomplete, or if a rule cannot be previewed.
 pub(super) fn run(options: &PreviewOptions) -> Result<Exit> {
-    let common = &options.source.common;
-    let site = Site::open(options.source.file.as_deref().or(common.policy.as_deref()))?;
-    let rules = selected_rules(&site, options.rule.as_deref())?;
+    let common = &options.common;
+    let (file, rule) = file_and_rule(options)?;
+    let site = Site::open(file)?;
+    let rules = selected_rules(&site, rule)?;
     let mut is_complete = freshness::warn_and_check_complete(&site)?;
 
     let mut table = Table::new(&["RULE", "ACTION", "MODE", "MATCHING", "NEXT RUN, UP TO"]);
@@ -91,6 +94,24 @@ pub(super) fn run(options: &PreviewOptions) -> Result<Exit> {
 
     print_table(&table);
     Ok(Exit::success_if(is_complete))
+}
+
+/// Interprets the positional argument. It is the name of a rule unless it looks like a file, or is one.
+fn file_and_rule(options: &PreviewOptions) -> Result<(Option<&Path>, Option<&str>)> {
+    let (policy, rule) = (options.common.policy.as_deref(), options.rule.as_deref());
+    let Some(argument) = options.rule_or_file.as_deref() else { return Ok((policy, rule)) };
+
+    let name =
+        argument.to_str().filter(|name| !["/", ".yaml", ".yml"].iter().any(|part| name.contains(part)));
+    let is_file = argument.metadata().is_ok_and(|found| !found.is_dir());
+    match (policy, rule, name) {
+        (Some(_), None, Some(name)) => Ok((policy, Some(name))),
+        (None, None, Some(name)) if !is_file => Ok((None, Some(name))),
+        (None, ..) => Ok((Some(argument), rule)),
+        (Some(_), ..) => {
+            Err(Exit::Usage.because("give the policy file either as an argument or with --policy"))
+        }
+    }
 }
 
 /// Returns the rule with this name, or all rules.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_cli_common::console::print;
-use coordinatool_cli_common::policy::EngineOptions;
+use coordinatool_cli_common::policy::RulesOptions;
 use coordinatool_cli_common::table::{Table, columns, folded};
 use coordinatool_cli_common::text::{count, one_line, span};
 use coordinatool_policy_api::alerts::{Severity, StatusAlert};
@@ -12,18 +12,30 @@ use coordinatool_policy_api::status::{IndexStatus, RuleStatus, Status};
 use coordinatool_policy_api::time::Timestamp;
 use serde_json::Value;
 
-use super::engine::Engine;
+use super::engine::{Engine, find_rule};
 use super::output::{amount, mode_name, print_json};
 use super::{Exit, Result};
 
 const LABEL_WIDTH: usize = 10;
 
-pub(super) fn run(options: &EngineOptions) -> Result<Exit> {
-    let engine = Engine::new(options)?;
-    if options.common.json {
-        print_json(&engine.status::<Value>()?);
+pub(super) fn run(options: &RulesOptions) -> Result<Exit> {
+    let engine = Engine::new(&options.engine)?;
+    if let Some(name) = &options.rule {
+        find_rule(&engine.active_status()?, name)?;
+    }
+    let is_selected = |rule: &str| options.rule.as_ref().is_none_or(|name| name == rule);
+
+    if options.engine.common.json {
+        // The fields of a newer engine are passed through.
+        let mut status: Value = engine.status()?;
+        if let Some(Value::Array(rules)) = status.get_mut("rules") {
+            rules.retain(|rule| is_selected(rule["name"].as_str().unwrap_or_default()));
+        }
+        print_json(&status);
     } else {
-        print(&render(&engine.status()?, columns()));
+        let mut status: Status = engine.status()?;
+        status.rules.retain(|rule| is_selected(&rule.name));
+        print(&render(&status, columns()));
     }
     Ok(Exit::Success)
 }

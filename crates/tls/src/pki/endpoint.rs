@@ -120,6 +120,11 @@ impl Endpoint {
         connect(config, stream).await.map_err(|error| self.with_cause(error))
     }
 
+    /// Returns the web UI's configuration for a client that asks for [`WEB_API_PROTOCOL`](super::WEB_API_PROTOCOL).
+    pub async fn web_api_server_config(&self) -> io::Result<rustls::ServerConfig> {
+        self.refreshed_identity().await?.web_api_server_config().map_err(io::Error::other)
+    }
+
     /// Returns the configuration for connecting to a third-party server, such as etcd, with standard host
     /// name verification.
     pub async fn foreign_client_config(&self) -> io::Result<rustls::ClientConfig> {

@@ -7,8 +7,9 @@ use std::time::SystemTime;
 
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
@@ -16,9 +17,15 @@ use super::error::Error;
 use super::expiry::Expiry;
 use super::paths::Paths;
 use super::peer::{Facts, Peer, Rejection, Trust};
+use super::role::Role;
 use super::verify::SignedClients;
+use crate::external::{self, ServerTrust};
 use crate::mover::files;
 use crate::mover::handshake::{SignedServers, refused};
+
+/// With this ALPN name, a client asks the web UI to authenticate it by its certificate. Browsers are never asked for
+/// one, because some would then show a dialog.
+pub const WEB_API_PROTOCOL: &[u8] = b"coordinatool-api";
 
 /// Disables session resumption and early data, so that every connection is fully authenticated.
 pub fn no_resumption(mut config: ServerConfig) -> ServerConfig {
@@ -174,6 +181,30 @@ impl Identity {
         self.client_config_for(move |peer| peer.check_is_server(&host))
     }
 
+    /// Returns the web UI's configuration for clients that ask for [`WEB_API_PROTOCOL`]. It accepts viewers and
+    /// administrators.
+    pub(super) fn web_api_server_config(&self) -> Result<ServerConfig, Error> {
+        let mut config = self.server_config_for(|peer| match peer.role {
+            Some(Role::Admin) => Ok(()),
+            _ => peer.check_has_role(Role::ReadOnly),
+        })?;
+        config.alpn_protocols = vec![WEB_API_PROTOCOL.to_vec()];
+        Ok(config)
+    }
+
+    /// Returns the configuration of a client that shows its certificate to the web UI, and accepts only the web UI.
+    pub fn web_api_client_config(&self) -> Result<ClientConfig, Error> {
+        let check = |certificate: &CertificateDer<'_>| {
+            check_holder(certificate, |peer| peer.check_has_role(Role::Web))
+        };
+        let verifier =
+            SignedClients::new(self.roots.clone(), self.provider.clone(), check).map_err(Error::other)?;
+        let mut config = external::client_config(WebUiTrust(Arc::new(verifier))).map_err(Error::other)?;
+        config.client_auth_cert_resolver = Arc::new(self.resolver());
+        config.alpn_protocols = vec![WEB_API_PROTOCOL.to_vec()];
+        Ok(config)
+    }
+
     /// Returns a configuration for third-party servers. It also allows TLS 1.2, the highest version that etcd
     /// 3.4.23 supports.
     pub(super) fn foreign_client_config(&self) -> Result<ClientConfig, rustls::Error> {
@@ -195,6 +226,23 @@ impl Identity {
 
     fn resolver(&self) -> SingleCertAndKey {
         SingleCertAndKey::from(self.key.clone())
+    }
+}
+
+/// The web UI's certificate from the site's authority is a client certificate, and names no host. Its HTTPS certificate
+/// is of no use here, because it can come from any authority.
+#[derive(Debug)]
+struct WebUiTrust(Arc<dyn ClientCertVerifier>);
+
+impl ServerTrust for WebUiTrust {
+    fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        self.0.verify_client_cert(certificate, intermediates, now).map(drop)
     }
 }
 

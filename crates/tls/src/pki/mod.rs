@@ -37,7 +37,7 @@ pub use endpoint::Endpoint;
 pub use error::Error;
 pub use expiry::Expiry;
 pub use failure::{describe_failure, is_distrust, is_not_tls};
-pub use identity::{Identity, anonymous_client_config, no_resumption};
+pub use identity::{Identity, WEB_API_PROTOCOL, anonymous_client_config, no_resumption};
 pub use paths::Paths;
 pub use peer::{Peer, Trust};
 pub use role::Role;

@@ -119,6 +119,14 @@ impl Peer {
         Ok(())
     }
 
+    pub(super) fn check_has_role(&self, required: Role) -> Result<(), Rejection> {
+        match self.role {
+            Some(found) if found == required => Ok(()),
+            Some(found) => Err(Rejection::OtherRole { holder: self.to_string(), found, required }),
+            None => Err(Rejection::MissingRole { holder: self.to_string(), required }),
+        }
+    }
+
     /// Checks that this peer is the server named `host`.
     pub(super) fn check_is_server(&self, host: &str) -> Result<(), Rejection> {
         if self.is_ours && self.role != Some(Role::Server) {

@@ -7,8 +7,10 @@ use std::fmt;
 use std::ops::Deref;
 
 use coordinatool_alert::{self as common, AlertId, Severity};
+pub(crate) use coordinatool_web_api::Step;
+use coordinatool_web_api::{AlertSource, AlertState, AlertingService};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Serialize, Serializer};
 
 use super::{Fault, Silence};
 use crate::auth::Role;
@@ -50,14 +52,8 @@ pub(crate) struct Alert {
     pub is_deliberate: bool,
     /// [`crate::planned::mark`] sets this.
     pub planned: Option<Planned>,
-}
-
-/// An entry of an incident's timeline.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Step {
-    /// A Unix time.
-    pub at: u64,
-    pub text: String,
+    /// `None` if the web UI has raised the alert itself.
+    pub source: Option<AlertSource>,
 }
 
 /// A command that fixes a problem or shows more about it. `Display` gives the command line.
@@ -151,6 +147,7 @@ impl<'a> AlertSubject<'a> {
             silence: None,
             is_deliberate: false,
             planned: None,
+            source: None,
         }
     }
 }
@@ -177,6 +174,25 @@ impl Alert {
 
     pub(crate) fn is_muted(&self) -> bool {
         self.silence.as_ref().is_some_and(|silence| silence.muted_until.is_some())
+    }
+
+    pub(crate) fn state(&self) -> AlertState {
+        match self.silence {
+            _ if self.is_muted() => AlertState::Muted,
+            _ if self.is_planned() => AlertState::Planned,
+            Some(_) => AlertState::Acknowledged,
+            None => AlertState::Open,
+        }
+    }
+
+    /// `name` is that of the service's file system or cluster, and `id` is the alert's id there.
+    pub(crate) fn reported_by(self, service: AlertingService, name: &str, id: &AlertId) -> Self {
+        Self { source: Some(AlertSource { service, name: name.to_owned(), id: id.clone() }), ..self }
+    }
+
+    /// `address` is the service's first one in `web.conf`.
+    pub(crate) fn about_outage_of(self, service: AlertingService, address: &str) -> Self {
+        self.reported_by(service, address, &AlertSource::id_of_outage())
     }
 
     pub(crate) fn with_since(mut self, at: u64) -> Self {
@@ -232,6 +248,9 @@ struct ApiAlert<'a> {
     since: u64,
     silence: &'a Option<Silence>,
     planned: &'a Option<Planned>,
+    state: AlertState,
+    /// Null if the web UI has raised the alert itself.
+    source: &'a Option<AlertSource>,
 }
 
 impl JsonSchema for Alert {
@@ -259,6 +278,8 @@ impl Serialize for Alert {
             since: self.since(),
             silence: &self.silence,
             planned: &self.planned,
+            state: self.state(),
+            source: &self.source,
         };
         alert.serialize(serializer)
     }
@@ -271,6 +292,7 @@ pub(crate) fn severity_name(severity: Severity) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use serde::Deserialize;
     use serde_json::{Value, json};
 
     use super::*;
@@ -295,6 +317,8 @@ mod tests {
             "key": "Lustre a-OST0000 warning space is", "fault": "target_full", "severity": "warning",
             "part": "lustre", "file_systems": ["a"], "advice": "Delete files.", "command": "lfs df",
             "page": "/target?name=a-OST0000", "since": 100, "silence": null, "planned": null,
+
+            "state": "open", "source": null,
         });
 
         assert_eq!(json, expected);

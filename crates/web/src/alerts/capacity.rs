@@ -35,6 +35,10 @@ pub(super) fn of_target(site: &Site, target: &Target) -> impl Iterator<Item = Al
     alerts.into_iter().flatten()
 }
 
+pub(super) fn is_nearly_full(target: &Target) -> bool {
+    [target.space_used(), target.inodes_used()].into_iter().flatten().any(|used| used >= WARNING_USAGE)
+}
+
 fn nearly_full(target: &Target, resource: Resource) -> Option<Alert> {
     // The rule names are part of the stored keys.
     let (rule, noun, used) = match resource {

@@ -1,6 +1,7 @@
 //! The alerts of the HSM daemons, and those for daemons that do not respond.
 
 use coordinatool_hsm_api::{AlertKind, ApiAlert, ApiStatus};
+use coordinatool_web_api::AlertingService;
 
 use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault, SuggestedAction};
@@ -18,7 +19,7 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 
         let mut alerts = Vec::new();
         if let ConnectionState::Lost(why) = &daemon.connection {
-            alerts.push(not_responding(&about, why));
+            alerts.push(not_responding(&about, why).about_outage_of(AlertingService::HsmDaemon, at));
         }
         if let Some(status) = &daemon.status {
             alerts.extend(status.alerts.iter().map(|reported| convert(site, &about, status, reported)));
@@ -40,7 +41,10 @@ fn convert(site: &Site, about: &AlertSubject<'_>, status: &ApiStatus, reported: 
     let severity = if reported.common.severity == Critical { Critical } else { Warning };
     let rule = format!("{} {}", reported.common.kind.name(), reported.about);
     let action = reported.command.clone().map(|command| SuggestedAction::Shell { command });
-    let mut alert = about.alert(kind, severity, &rule, &reported.common.text).with_action(action);
+    let mut alert = about
+        .alert(kind, severity, &rule, &reported.common.text)
+        .with_action(action)
+        .reported_by(AlertingService::HsmDaemon, &status.fsname, &reported.common.id);
     alert.is_deliberate =
         matches!(reported.common.kind, AlertKind::Drained | AlertKind::Locked | AlertKind::Held);
 

@@ -49,10 +49,18 @@ alert_kinds! {
         QuotaExceeded = "quota_exceeded";
         /// Lustre avoids a target: it is deactivated or degraded, or gets no new objects.
         TargetAvoided = "target_avoided";
+        /// No OST of a file system takes new objects.
+        NoNewFiles = "no_new_files";
+        /// An MDT is far behind in destroying the objects of deleted files.
+        DestroyBacklog = "destroy_backlog";
         /// A client's probe of a target fails or exceeds its time limit.
         ProbeFailed = "probe_failed";
         ProbeSlow = "probe_slow";
         Evictions = "evictions";
+        /// Lustre keeps logging an error that has no kind of its own.
+        RecurringErrors = "recurring_errors";
+        /// The HSM coordinator of an MDT is stopped or disabled.
+        CoordinatorOff = "coordinator_off";
         HsmDaemonDown = "hsm_daemon_down";
         /// A mover cannot reach one of its archives.
         ArchiveUnavailable = "archive_unavailable";
@@ -193,6 +201,21 @@ impl Fault {
                 (TargetFull, Target),
                 (TargetAvoided, Target),
             ],
+            NoNewFiles => &[(TargetFull, Target), (TargetFailed, Target), (TargetAvoided, Target)],
+            DestroyBacklog => {
+                &[(TargetStalled, Target), (TargetAvoided, Target), (DestroyBacklog, FileSystem)]
+            }
+            RecurringErrors => &[
+                (Kernel, Server),
+                (Storage, Server),
+                (IoErrors, Server),
+                (TargetFailed, Target),
+                (TargetDown, Target),
+                (TargetStalled, Target),
+                (TargetFull, Target),
+                (TargetAvoided, Target),
+                (RecurringErrors, FileSystem),
+            ],
             Evictions => &[
                 (ServerDown, Target),
                 (Network, Server),
@@ -226,6 +249,7 @@ impl Fault {
             ],
 
             // Faults of HSM. HSM depends on its movers and on the MDTs.
+            CoordinatorOff => &[(CoordinatorOff, FileSystem)],
             ArchiveUnavailable | ArchivePaused => &[(ArchiveUnavailable, FileSystem)],
             MoverUnavailable => &[(MoverUnavailable, FileSystem)],
             NoMover => {
@@ -253,6 +277,22 @@ impl Fault {
         }
     }
 
+    /// Returns whether the web UI lacks readings of a server or target while this fault lasts.
+    pub(crate) fn causes_missing_data(self) -> bool {
+        use Fault::*;
+        matches!(
+            self,
+            ServerDown
+                | HostState
+                | NoFailoverHost
+                | ObserverSilent
+                | ReadBlocked
+                | TargetDown
+                | TargetUnknown
+                | Recovery
+        )
+    }
+
     pub(crate) fn is_of_policy_engine(self) -> bool {
         use Fault::*;
         matches!(
@@ -271,7 +311,9 @@ impl Fault {
         match self {
             DoubleMount => Impact::DataAtRisk,
             TargetFailed | ServerUnhealthy | TargetDown | Recovery | TargetStalled | TargetUnknown
-            | TargetUnreachable | ProbeFailed | HsmDaemonDown | NoMover => Impact::Unavailable,
+            | TargetUnreachable | ProbeFailed | HsmDaemonDown | NoMover | NoNewFiles | CoordinatorOff => {
+                Impact::Unavailable
+            }
             ServerDown | Storage | IoErrors | Network | JobStorm | TargetSlow | TargetFull | Evictions
             | Kernel | MgsDown | FileSystemSlow | ServerOverloaded | HungThreads | QuotaExceeded
             | ProbeSlow | BadChecksums | ArchiveUnavailable | UnarchivedData | ArchivePaused => {
@@ -279,7 +321,22 @@ impl Fault {
             }
             HostState | NoFailoverHost | ObserverSilent | ReadBlocked | ChangelogBacklog | TargetAvoided
             | MoverUnavailable | HsmDelayed | PolicyEngineDown | PolicyStalled | ChangelogIncomplete
-            | TargetImbalance | RuleBlocked | PolicyOther | Other => Impact::Indirect,
+            | TargetImbalance | DestroyBacklog | RecurringErrors | RuleBlocked | PolicyOther | Other => {
+                Impact::Indirect
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_lists_every_kind() {
+        let manual = include_str!("../../../../docs/reference/web-alerts.md");
+        for kind in Fault::ALL {
+            assert!(manual.contains(&format!("`{}`", kind.name())), "{kind:?}");
         }
     }
 }

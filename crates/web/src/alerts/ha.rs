@@ -8,6 +8,7 @@ use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_observer_api::cluster::Pacemaker;
+use coordinatool_web_api::AlertingService;
 
 use super::Severity::{self, Critical, Warning};
 use super::{Alert, AlertSubject, Fault, SuggestedAction};
@@ -40,6 +41,7 @@ fn not_responding(site: &Site, at: &str, manager: &Manager, why: &str) -> Alert 
         .with_file_systems(site.file_systems_on(hosts.map(|host| host.id.as_str())))
         .with_advice("Failover does not work while the manager is down. On the manager's host, run:")
         .with_command("systemctl status coordinatool-ha")
+        .about_outage_of(AlertingService::HaManager, at)
 }
 
 /// Converts the alerts in the status of the manager at the address `at`.
@@ -59,7 +61,8 @@ pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) ->
 
         let mut alert = with_stored_keys(&status.cluster, reported, *number)
             .with_since(start_time(reported))
-            .with_action(suggested_action(at, status, reported));
+            .with_action(suggested_action(at, status, reported))
+            .reported_by(AlertingService::HaManager, &status.cluster, &reported.id);
         // Build the id from the id that the manager gave the alert. `number` is not suitable, because it
         // changes when another alert clears.
         let id = AlertId::new(alert.kind.name(), &alert.subject);

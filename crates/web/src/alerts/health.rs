@@ -11,11 +11,10 @@ use crate::metrics::ObjectKind;
 use crate::site::Site;
 use crate::site::health::burst::{Burst, WINDOW_SECONDS};
 use crate::site::health::queues::LongWait;
-use crate::site::health::reported::ReportedState;
 use crate::site::health::slow::{Comparison, Measure};
 use crate::site::health::stall::Stall;
 use crate::site::health::{Impairment, TargetHealth};
-use crate::site::target::{MountState, Target};
+use crate::site::target::Target;
 use crate::time::span;
 use crate::units::Unit;
 
@@ -34,7 +33,6 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
     let mut found: Vec<_> = impaired_targets(site).collect();
     found.extend(slow_file_systems(site));
     found.extend(overloaded_services(site));
-    found.extend(reported_states(site));
     for mdt in site.targets.values().filter(|target| target.kind == ObjectKind::Mdt) {
         found.extend(changelog_backlogs(mdt));
     }
@@ -135,23 +133,7 @@ fn rate_limit(server: &str, service: &str) -> Alert {
         .with_command(format!("lctl get_param '*.*.{service}.nrs_policies' '*.*.{service}.nrs_tbf_rule'"))
 }
 
-/// Returns the alerts for the states that Lustre itself reports.
-fn reported_states(site: &Site) -> Vec<Alert> {
-    let mut found = Vec::new();
-    for (name, reported_states) in &site.health.reported_states {
-        let Some(target) = site.targets.get(name) else { continue };
-        // An OST that was removed stays deactivated on the MDTs forever.
-        if target.state == MountState::Unmounted || target.server.is_empty() {
-            continue;
-        }
-        for (state, servers) in reported_states {
-            found.extend(reported_state(target, *state, servers));
-        }
-    }
-    found
-}
-
-fn target_alert(
+pub(super) fn target_alert(
     target: &Target,
     kind: Fault,
     severity: Severity,
@@ -275,72 +257,6 @@ fn latency(microseconds: f64) -> String {
 fn load_relative_to_peers(target: &Target, health: &TargetHealth) -> Option<f64> {
     let own = target.request_rate()?;
     Some(own / health.peers.request_rate(own)?)
-}
-
-/// Returns the alert for a state that `servers` report for a target, or `None` if another rule covers that
-/// state.
-fn reported_state(target: &Target, state: ReportedState, servers: &[String]) -> Option<Alert> {
-    let (rule, text) = match state {
-        ReportedState::DiskReadOnly => {
-            ("disk-read-only", "target is read-only: its backing file system rejects writes")
-        }
-        ReportedState::Unhealthy => ("unhealthy", "Lustre reports this target as unhealthy"),
-        ReportedState::Deactivated => {
-            ("deactivated", "target is deactivated: an MDT neither creates nor deletes objects on it")
-        }
-        ReportedState::ReadOnly => ("read-only", "target is set to read-only"),
-        ReportedState::Degraded => ("degraded", "target is marked as degraded, so new files avoid it"),
-        ReportedState::NoCreate => ("no-create", "target gets no new objects: no_create is set"),
-        ReportedState::NoPrecreate => {
-            ("no-precreate", "target gets no new objects: max_create_count is 0 on an MDT")
-        }
-        // The alerts for space and inode usage cover this state.
-        ReportedState::NoSpace => return None,
-    };
-    let (kind, severity) =
-        if state.is_critical() { (Fault::TargetFailed, Critical) } else { (Fault::TargetAvoided, Warning) };
-
-    // The text ", run on SERVER:" is appended to the advice below.
-    let advice = match state {
-        // After disk errors, ZFS suspends a pool. So if Lustre reports a ZFS target as read-only, the cause
-        // is a setting (`osd_objset_statfs`, lustre/osd-zfs/osd_handler.c).
-        ReportedState::DiskReadOnly | ReportedState::Unhealthy if target.is_on_zfs() => {
-            "Check the property readonly of the dataset and of its pool. To look for other errors"
-        }
-        ReportedState::DiskReadOnly => {
-            "The usual cause is a disk error, which requires a file system check. To find the error"
-        }
-        ReportedState::Unhealthy => {
-            "The usual cause is a disk error that made the target read-only. To find the error"
-        }
-        ReportedState::Degraded => {
-            "RAID monitors set this flag during a rebuild. If the array is healthy again"
-        }
-        _ => "If this is intended, mute the alert. Otherwise",
-    };
-    let alert = target_alert(target, kind, severity, rule, text)
-        .with_advice(format!("{advice}, run on {}:", servers.join(", ")))
-        .with_command(command_for_state(target, state));
-    Some(alert)
-}
-
-/// If a setting causes `state`, returns the command that undoes that setting. Otherwise returns the command
-/// that shows the kernel log.
-fn command_for_state(target: &Target, state: ReportedState) -> String {
-    let name = target.name();
-    let service = if target.kind == ObjectKind::Ost { "obdfilter" } else { "mdt" };
-    match state {
-        ReportedState::Deactivated => format!("lctl set_param 'osp.{name}-*.active=1'"),
-        ReportedState::ReadOnly => format!("lctl set_param {service}.{name}.readonly=0"),
-        ReportedState::Degraded => format!("lctl set_param {service}.{name}.degraded=0"),
-        // The pattern also matches `no_precreate`, the name up to Lustre 2.15.
-        ReportedState::NoCreate => format!("lctl set_param '{service}.{name}.no_*create=0'"),
-        // 20000 is the default, `OST_MAX_PRECREATE`.
-        ReportedState::NoPrecreate => format!("lctl set_param 'osp.{name}-*.max_create_count=20000'"),
-        ReportedState::DiskReadOnly | ReportedState::Unhealthy | ReportedState::NoSpace => {
-            "journalctl -k".to_owned()
-        }
-    }
 }
 
 fn changelog_backlogs(target: &Target) -> impl Iterator<Item = Alert> {

@@ -13,6 +13,7 @@ mod outage;
 mod policy;
 mod recovery;
 pub(crate) mod recurring_errors;
+mod reported;
 pub(crate) mod rules;
 #[cfg(test)]
 mod scenarios;

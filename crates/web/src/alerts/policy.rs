@@ -1,6 +1,7 @@
 //! The alerts of the policy engines, and those for engines that do not respond.
 
 use coordinatool_policy_api::alerts::{AlertKind, PolicyAlert};
+use coordinatool_web_api::AlertingService;
 
 use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault};
@@ -26,13 +27,19 @@ fn of_group(engines: &[&Engine]) -> Vec<Alert> {
 
     let mut found = Vec::new();
     if !main.is_active() {
-        found.extend(none_active(&about, engines));
+        found.extend(
+            none_active(&about, engines)
+                .map(|alert| alert.about_outage_of(AlertingService::PolicyEngine, &main.group)),
+        );
     }
     for engine in engines {
         let address = &engine.address;
         let reported = engine.status.iter().flat_map(|status| &status.alerts).map(|alert| &alert.common);
         if *address == main.address {
-            found.extend(reported.map(|alert| convert(&about, alert, None)));
+            let name = main.fsname().unwrap_or_default();
+            found.extend(reported.map(|alert| {
+                convert(&about, alert, None).reported_by(AlertingService::PolicyEngine, name, &alert.id)
+            }));
             continue;
         }
 

@@ -3,7 +3,7 @@
 
 use super::{
     Alert, AlertSubject, Fault, Severity, activity, capacity, daemon, ha, health, kernel, outage, policy,
-    server, storage, symptoms, target,
+    recurring_errors, reported, server, storage, symptoms, target,
 };
 use crate::events::Subsystem;
 use crate::site::Site;
@@ -17,10 +17,12 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
     found.extend(kernel::find(site));
     found.extend(storage::find(site));
     found.extend(health::find(site));
+    found.extend(reported::find(site));
     found.extend(activity::find(site));
     found.extend(target::find(site));
     found.extend(capacity::exceeded_quotas(site));
     found.extend(symptoms::find(site));
+    found.extend(recurring_errors::lasting(site));
     found.extend(daemon::find(site));
     found.extend(policy::find(site));
     found.extend(site.internal_problems.iter().map(|(subject, text)| internal_problem(subject, text)));

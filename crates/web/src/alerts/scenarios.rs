@@ -453,6 +453,48 @@ fn recurring_errors_are_named_without_an_alert_unless_a_failover_explains_them()
 }
 
 #[test]
+fn only_a_local_error_that_lasts_raises_an_alert() {
+    for (age, is_local_error, expected) in [
+        (4200, true, vec![(Fault::RecurringErrors, "s1".to_owned(), Warning)]),
+        (60, true, vec![]),
+        (3000, false, vec![]),
+    ] {
+        let message =
+            json!({"target": MDT, "age_seconds": age, "quiet_seconds": 0, "is_local_error": is_local_error});
+        assert_eq!(
+            Simulation::new().run(10, |facts| facts["s1"]["kernel"]["recurring"] = json!([message])),
+            expected
+        );
+    }
+}
+
+#[test]
+fn failing_creations_are_critical_if_no_ost_is_left() {
+    let restrict = |facts: &mut Value, reasons: &[&str]| {
+        let restrictions =
+            [OST0, OST1].iter().zip(reasons).map(|(ost, reason)| json!({"target": ost, "reason": reason}));
+        facts["s1"]["targets"]["restrictions"] = restrictions.collect();
+    };
+    let kinds = |simulation: &Simulation| {
+        Vec::from_iter(rules::find(&simulation.site).iter().map(|alert| (alert.kind, alert.severity)))
+    };
+    let avoided = (Fault::TargetAvoided, Warning);
+
+    let mut simulation = Simulation::new();
+    simulation.run(10, |facts| restrict(facts, &["create_fails"]));
+    assert_eq!(kinds(&simulation), []);
+    simulation.run(20, |facts| restrict(facts, &["create_fails"]));
+    assert_eq!(kinds(&simulation), [avoided]);
+    simulation.run(10, |_| {});
+    assert_eq!(kinds(&simulation), [avoided], "a reply to statfs clears the error for a moment");
+
+    simulation.run(10, |facts| restrict(facts, &["create_fails", "no_space"]));
+    assert_eq!(kinds(&simulation), [avoided, avoided, (Fault::NoNewFiles, Critical)]);
+    simulation.run(40, |_| {});
+    assert_eq!(kinds(&simulation), []);
+}
+
+#[test]
 fn a_file_system_is_slow_only_if_its_load_falls() {
     for (requests, expected) in [(5000, vec![]), (50, vec![(Fault::FileSystemSlow, "a".to_owned(), Warning)])]
     {

@@ -39,11 +39,19 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Connections to the configured managers and daemons, by address. The web UI never sends requests to any
 /// other address.
 #[derive(Debug, Default)]
-pub(crate) struct Apis(BTreeMap<String, Connection>);
+pub(crate) struct Apis {
+    connections: BTreeMap<String, Connection>,
+    certificate: Option<Endpoint>,
+}
 
 impl Apis {
+    /// Returns the web UI's certificate from the site's authority, if it needs one.
+    pub(crate) fn certificate(&self) -> Option<&Endpoint> {
+        self.certificate.as_ref()
+    }
+
     pub(crate) fn connection(&self, at: &str) -> io::Result<Connection> {
-        self.0
+        self.connections
             .get(at)
             .map(Connection::new_to_same_peer)
             .ok_or_else(|| io::Error::other(format!("{at:?} is not a manager or daemon listed in web.conf")))
@@ -58,7 +66,7 @@ impl Apis {
             let at = first.to_string();
             let connection =
                 Connection::new(first.clone(), Security::Api(tls.clone())).with_standbys(standbys);
-            self.0.insert(at.clone(), connection.new_to_same_peer());
+            self.connections.insert(at.clone(), connection.new_to_same_peer());
 
             if config.ha.contains(addresses) {
                 state.change(|site| site.managers.insert(at.clone(), Default::default()));
@@ -80,7 +88,7 @@ impl Apis {
                     ..Engine::default()
                 };
                 let connection = Connection::new(address.clone(), Security::Api(tls.clone()));
-                self.0.insert(engine.address.clone(), connection.new_to_same_peer());
+                self.connections.insert(engine.address.clone(), connection.new_to_same_peer());
 
                 state.change(|site| site.engines.insert(engine.address.clone(), engine.clone()));
                 tokio::spawn(policy::poll_forever(engine, connection, state.clone()));
@@ -93,7 +101,14 @@ impl Apis {
 ///
 /// Returns the connections through which the HTTP handlers reach managers, daemons and policy engines.
 pub(crate) fn start(config: &Config, state: &Arc<SharedState>, history: &Arc<History>) -> io::Result<Apis> {
-    let tls = if config.observe_tls || config.has_apis() { Some(open_certificate(config)?) } else { None };
+    let tls = if config.observe_tls || config.has_apis() {
+        Some(open_certificate(config)?)
+    } else if config.certificate.exists() {
+        // Only `ctool` needs it then, to read the alerts.
+        open_certificate(config).inspect_err(|error| tracing::warn!("{error}")).ok()
+    } else {
+        None
+    };
 
     // Load the known targets from the history, so that a target that is already down at startup raises an
     // alert.
@@ -117,7 +132,7 @@ pub(crate) fn start(config: &Config, state: &Arc<SharedState>, history: &Arc<His
     for (name, address) in &config.observe {
         observers.add(name, address.clone());
     }
-    let mut apis = Apis::default();
+    let mut apis = Apis { certificate: tls.clone(), ..Apis::default() };
     if let Some(tls) = &tls {
         apis.poll_managers_and_daemons(config, tls, &observers);
         apis.poll_policy_engines(config, tls, state);

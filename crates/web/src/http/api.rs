@@ -2,32 +2,43 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::sync::Arc;
 
 use axum::Json;
+use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use coordinatool_alert::AlertId;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::prometheus::{self, Kind, Page};
 use coordinatool_http::document::{self, Operation, read};
+use coordinatool_web_api::{
+    AlertingService, FileSystemHealth, MonitoredService, SITE_PATH, SUMMARY_PATH, ServerStatus, Summary,
+    TargetStatus,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::HandlerResult;
 use super::guard::UserRequest;
+use super::{App, ErrorPage, HandlerResult};
 use crate::alerts::recurring_errors::{self, RecurringErrors};
-use crate::alerts::{Alert, Severity, Step};
+use crate::alerts::{Alert, Severity, Step, severity_name};
 use crate::collect::Snapshot;
-use crate::incidents::{Incident, IncidentId};
+use crate::incidents::{Incident, IncidentId, Incidents};
 use crate::planned::ScheduledWork;
 use crate::site::checks::Check;
 use crate::site::slowdowns::Slowdown;
 use crate::site::target::{MountState, Target};
+use crate::site::{ConnectionState, Server, Site};
 use crate::time::now;
+use crate::{pages, verdict};
 
 const OPERATIONS: &[Operation] = &[
-    read("/api/v1/site", "Get the alerts, incidents, checks, planned work and targets of the site", &[])
+    read(SITE_PATH, "Get the alerts, incidents, checks, planned work, targets and servers of the site", &[])
         .returns::<SiteStatus<'static>>(),
+    read(SUMMARY_PATH, "Get the numbers of alerts without a token, unless the site has certificates", &[])
+        .returns::<Summary>(),
     read("/api/v1/openapi.json", "Get this OpenAPI document", &[]),
     read("/metrics", "Get metrics in the Prometheus text format", &[]),
 ];
@@ -53,6 +64,7 @@ fn success(response: impl Serialize) -> Response {
 /// The state of the whole site.
 #[derive(Serialize, JsonSchema)]
 struct SiteStatus<'a> {
+    summary: Summary,
     /// The open alerts, most urgent first.
     alerts: &'a [Alert],
     /// The open incidents, with the highest impact first.
@@ -60,7 +72,9 @@ struct SiteStatus<'a> {
     file_systems: Vec<FileSystemStatus<'a>>,
     /// The scheduled work that has not ended yet.
     planned_work: Vec<&'a ScheduledWork>,
-    targets: Vec<TargetStatus<'a>>,
+    targets: Vec<TargetStatus>,
+    servers: Vec<ServerStatus>,
+    services: Vec<MonitoredService>,
 }
 
 /// Alerts that have a common cause.
@@ -82,41 +96,47 @@ struct IncidentStatus<'a> {
 #[derive(Serialize, JsonSchema)]
 struct FileSystemStatus<'a> {
     name: &'a str,
+    health: FileSystemHealth,
+    /// Null unless `health` is `unknown`.
+    unknown_because: Option<String>,
     checks: Vec<Check>,
     /// The targets that are much slower than usual, but raise no alert. The worst comes first.
     slowdowns: Vec<Slowdown>,
-    /// The hosts on which Lustre keeps logging errors that raise no alert. The earliest comes first.
+    /// The hosts on which Lustre keeps logging messages that are no known fault. The earliest comes first.
     recurring_errors: Vec<RecurringErrors>,
-}
-
-/// An MDT or OST.
-#[derive(Serialize, JsonSchema)]
-struct TargetStatus<'a> {
-    name: &'a str,
-    file_system: &'a str,
-    /// Null unless the target is known to be mounted.
-    server: Option<&'a str>,
-    recovering: bool,
-    /// The current value of each metric, or null if it is unknown. The names are those of widgets.
-    figures: BTreeMap<&'static str, Option<f32>>,
 }
 
 impl<'a> SiteStatus<'a> {
     fn new(Snapshot { site, alerts, incidents, schedule, .. }: &'a Snapshot) -> Self {
         let file_systems = site.file_systems().into_keys();
         Self {
+            summary: verdict::summary(site, alerts, incidents),
             alerts,
             incidents: incidents.open.iter().map(IncidentStatus::new).collect(),
-            file_systems: file_systems
-                .map(|name| FileSystemStatus {
-                    name,
-                    checks: site.checks(name),
-                    slowdowns: site.slowdowns(name),
-                    recurring_errors: recurring_errors::find(site, name),
-                })
-                .collect(),
+            file_systems: file_systems.map(|name| FileSystemStatus::new(name, site, incidents)).collect(),
             planned_work: schedule.not_ended(now()).collect(),
-            targets: site.targets.values().map(|target| TargetStatus::new(target)).collect(),
+            targets: site.targets.values().map(|target| target_status(site, target)).collect(),
+            servers: site.servers.iter().map(|(name, server)| server_status(name, server)).collect(),
+            services: monitored_services(site),
+        }
+    }
+}
+
+impl<'a> FileSystemStatus<'a> {
+    fn new(name: &'a str, site: &Site, incidents: &Incidents) -> Self {
+        let checks = site.checks(name);
+        let health = verdict::health_of(name, &checks, site, incidents);
+        let unknown_because = match health {
+            FileSystemHealth::Unknown => verdict::unexplained_gap(name, site, incidents),
+            _ => None,
+        };
+        Self {
+            name,
+            health,
+            unknown_because,
+            checks,
+            slowdowns: site.slowdowns(name),
+            recurring_errors: recurring_errors::find(site, name),
         }
     }
 }
@@ -134,34 +154,85 @@ impl<'a> IncidentStatus<'a> {
     }
 }
 
-impl<'a> TargetStatus<'a> {
-    fn new(target: &'a Target) -> Self {
-        let mut figures = BTreeMap::new();
-        for (metric, value) in target.kind.metrics().iter().zip(&target.values) {
-            figures.insert(metric.name, if value.is_nan() { None } else { Some(*value) });
-        }
+fn target_status(site: &Site, target: &Target) -> TargetStatus {
+    let mut figures = BTreeMap::new();
+    for (metric, value) in target.kind.metrics().iter().zip(&target.values) {
+        figures.insert(metric.name.to_owned(), if value.is_nan() { None } else { Some(*value) });
+    }
 
-        Self {
-            name: target.name(),
-            file_system: &target.file_system,
-            server: if target.state == MountState::Mounted { Some(&target.server) } else { None },
-            recovering: target.recovery().is_some(),
-            figures,
-        }
+    TargetStatus {
+        name: target.name().to_owned(),
+        file_system: target.file_system.clone(),
+        server: if target.state == MountState::Mounted { Some(target.server.clone()) } else { None },
+        recovering: target.recovery().is_some(),
+        states: pages::target::state_labels(site, target),
+        figures,
+    }
+}
+
+fn monitored_services(site: &Site) -> Vec<MonitoredService> {
+    let daemons = site.daemons.values().filter(|daemon| daemon.connection == ConnectionState::Responding);
+    let daemons = daemons
+        .filter_map(|daemon| Some((AlertingService::HsmDaemon, daemon.status.as_ref()?.fsname.as_str())));
+    let managers = site.managers.values().filter(|manager| manager.connection == ConnectionState::Responding);
+    let managers = managers
+        .filter_map(|manager| Some((AlertingService::HaManager, manager.status.as_ref()?.cluster.as_str())));
+    let engines = site.engines.values().filter(|engine| engine.is_active());
+    let engines = engines.filter_map(|engine| Some((AlertingService::PolicyEngine, engine.fsname()?)));
+
+    let all = daemons.chain(managers).chain(engines);
+    all.map(|(service, name)| MonitoredService { service, name: name.to_owned() }).collect()
+}
+
+fn server_status(name: &str, server: &Server) -> ServerStatus {
+    ServerStatus {
+        name: name.to_owned(),
+        responding: server.connection == ConnectionState::Responding,
+        lustre_version: server.host.version.clone(),
+        lustre_health: server.host.health.as_ref().map(|health| health.state.clone()),
+        targets: server.targets.keys().cloned().collect(),
+        cpu: server.cpu,
+        memory: server.host.memory_used,
     }
 }
 
 /// Handles `GET /api/v1/site`.
 pub(crate) async fn site(request: UserRequest) -> HandlerResult {
-    request.respond_blocking(|request, _| Ok(success(SiteStatus::new(&request.snapshot)))).await
+    site_for_certificate(State(request.app)).await
+}
+
+/// Like [`site`], for a client whose certificate the TLS handshake has accepted.
+pub(crate) async fn site_for_certificate(State(app): State<Arc<App>>) -> HandlerResult {
+    let snapshot = app.state.snapshot();
+    super::run_blocking(app.rendering_permits.clone(), move || Ok(success(SiteStatus::new(&snapshot)))).await
+}
+
+/// Handles `GET /api/v1/summary`, which needs no login. A site with certificates has a better way for `ctool status`. At
+/// any other site, the observers are open to the network anyway.
+pub(crate) async fn summary(State(app): State<Arc<App>>) -> HandlerResult {
+    if app.apis.certificate().is_some() {
+        return Err(ErrorPage::forbidden(
+            "This site has certificates. Use one, or send a token to /api/v1/site.",
+        ));
+    }
+
+    let snapshot = app.state.snapshot();
+    let respond =
+        move || Ok(success(verdict::summary(&snapshot.site, &snapshot.alerts, &snapshot.incidents)));
+    super::run_blocking(app.summary_permits.clone(), respond).await
 }
 
 /// Handles `GET /metrics`.
-pub(crate) async fn metrics(request: UserRequest) -> Response {
-    ([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], render_metrics(&request.snapshot)).into_response()
+pub(crate) async fn metrics(request: UserRequest) -> HandlerResult {
+    let content_type = [(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)];
+    request
+        .respond_blocking(move |request, _| {
+            Ok((content_type, render_metrics(&request.snapshot)).into_response())
+        })
+        .await
 }
 
-fn render_metrics(snapshot: &Snapshot) -> String {
+fn render_metrics(Snapshot { site, alerts, incidents, .. }: &Snapshot) -> String {
     let needs_attention = |incident: &&Incident| {
         !incident.alerts.is_planned() && incident.alerts.iter().any(|alert| alert.silence.is_none())
     };
@@ -169,11 +240,31 @@ fn render_metrics(snapshot: &Snapshot) -> String {
     let mut page = Page::default();
     let help = "Open incidents that are neither planned, acknowledged nor muted, by severity.";
     page.family("coordinatool_web_incidents", Kind::Gauge, help);
-    for (severity, label) in [(Severity::Critical, "critical"), (Severity::Warning, "warning")] {
-        let incidents = snapshot.incidents.open.iter().filter(needs_attention);
+    for severity in [Severity::Critical, Severity::Warning] {
+        let incidents = incidents.open.iter().filter(needs_attention);
         let count = incidents.filter(|incident| incident.alerts.severity() == severity).count();
-        page.value(&[("severity", label)], count);
+        page.value(&[("severity", severity_name(severity))], count);
     }
+
+    // Prometheus rejects a page on which two series have the same labels.
+    let mut ids: Vec<_> = alerts.iter().map(|alert| alert.id.clone()).collect();
+    AlertId::make_unique(ids.iter_mut());
+    let help = "1 for each alert. Its state is open, acknowledged, muted or planned.";
+    page.family("coordinatool_web_alert", Kind::Gauge, help);
+    for (alert, id) in alerts.iter().zip(&ids) {
+        let labels = [
+            ("id", id.as_str()),
+            ("kind", alert.kind.name()),
+            ("subject", &alert.subject),
+            ("severity", severity_name(alert.severity)),
+            ("state", alert.state().name()),
+        ];
+        page.value(&labels, 1);
+    }
+
+    let help = "1 if data is missing that the web UI needs to judge the site, and no alert explains that.";
+    let is_unknown = verdict::summary(site, alerts, incidents).is_partly_unknown;
+    page.single("coordinatool_web_unknown", Kind::Gauge, help, f64::from(is_unknown));
     page.finish()
 }
 
@@ -194,6 +285,10 @@ fn openapi_document() -> Value {
     for path in document["paths"].as_object_mut().into_iter().flat_map(|paths| paths.values_mut()) {
         path["get"]["responses"]["default"] = json!({"description": "401 without a valid token"});
     }
+
+    let summary = &mut document["paths"][SUMMARY_PATH]["get"];
+    summary["security"] = json!([]);
+    summary["responses"]["default"] = json!({"description": "403 if the site has certificates"});
     document
 }
 
@@ -229,6 +324,11 @@ mod tests {
 
         let status = json!(SiteStatus::new(&snapshot));
         let document = openapi_document();
+        let report: coordinatool_web_api::SiteReport = serde_json::from_value(status.clone()).unwrap();
+        assert_eq!(
+            (report.summary.warning, report.incidents[0].alerts[0].as_str()),
+            (1, &*report.alerts[0].key)
+        );
 
         let fields = |object: &Value| object.as_object().unwrap().keys().cloned().collect::<BTreeSet<_>>();
         for (schema, sample) in [

@@ -14,7 +14,6 @@ use coordinatool_tls::pki::{Authority, Identity, Paths, Role};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use tokio_rustls::TlsAcceptor;
 
 use crate::files::at;
 
@@ -35,7 +34,7 @@ pub(crate) enum Certificate {
 impl Certificate {
     /// Loads the certificate. A self-issued certificate is first created or renewed if necessary. Blocks on
     /// disk I/O.
-    pub(crate) fn load(&self) -> io::Result<TlsAcceptor> {
+    pub(crate) fn load(&self) -> io::Result<Arc<ServerConfig>> {
         let (certificate, key) = match self {
             Self::Given { certificate, key } => (certificate.clone(), key.clone()),
             Self::Own { directory, address } => ensure_self_issued(directory, *address)
@@ -51,7 +50,7 @@ impl Certificate {
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, secret))
             .map_err(at(&certificate))?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Arc::new(config).into())
+        Ok(Arc::new(config))
     }
 }
 

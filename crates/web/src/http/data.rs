@@ -1,7 +1,10 @@
 //! Handlers for the reports of the Data page. Their pages have no live updates, because each needs a request
 //! to the policy engine.
 
+use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use axum::http::StatusCode;
 use coordinatool_policy_api::survey::history::{DailySum, DailyUsage};
@@ -14,7 +17,7 @@ use super::live::static_page;
 use super::{ErrorPage, HandlerResult};
 use crate::auth::Role;
 use crate::data_reports::{
-    HistoryQuery, ROLE_FOR_PATHS, Reports, date, owner_label, path_or_fid, profile_rows,
+    DIRECTORY_PARAMETER, HistoryQuery, ROLE_FOR_PATHS, Reports, date, owner_label, path_or_fid, profile_rows,
 };
 use crate::pages::data::{self, files, history, undelete};
 
@@ -63,7 +66,7 @@ pub(crate) async fn usage_csv(request: UserRequest) -> HandlerResult {
     });
     let titles =
         [by, "files", "bytes", "allocated_bytes", "in_lustre_bytes", "without_copy_bytes", "counted"];
-    csv(titles.map(cell), rows)
+    csv(&[request.url.get("name"), "usage", by], titles.map(cell), rows)
 }
 
 async fn load_history(request: &UserRequest) -> Result<(HistoryQuery, Vec<DailyUsage>), ErrorPage> {
@@ -84,21 +87,32 @@ pub(crate) async fn history_csv(request: UserRequest) -> HandlerResult {
         let owner = id.map_or_else(|| "(other)".to_owned(), |id| id.to_string());
         [date(day.time), owner, files.to_string(), bytes.to_string(), optional(allocated_bytes)]
     });
-    csv(["date", query.kind.name(), "files", "bytes", "allocated_bytes"].map(cell), rows)
+    csv(
+        &[request.url.get("name"), "history", query.kind.name()],
+        ["date", query.kind.name(), "files", "bytes", "allocated_bytes"].map(cell),
+        rows,
+    )
 }
 
+/// Returns those of the largest files that are in the URL's directory.
 async fn load_largest(request: &UserRequest) -> Result<Vec<LargeFile>, ErrorPage> {
     request.require(ROLE_FOR_PATHS)?;
-    connect(request)?
-        .largest(&request.user.name)
-        .await
-        .map_err(engine_error_page)?
-        .ok_or_else(not_counted_yet)
+    let largest = connect(request)?.largest(&request.user.name).await.map_err(engine_error_page)?;
+    let mut largest = largest.ok_or_else(not_counted_yet)?;
+
+    let directory = request.url.get(DIRECTORY_PARAMETER).trim_matches('/');
+    largest.retain(|file| {
+        Path::new(OsStr::from_bytes(file.path.as_deref().unwrap_or_default())).starts_with(directory)
+    });
+    Ok(largest)
 }
 
 pub(crate) async fn largest_page(request: UserRequest) -> HandlerResult {
     let largest = load_largest(&request).await?;
-    static_page(request, move |view, _| Some(files::largest(view, &largest))).await
+    // An older engine has only the files.
+    let directories =
+        connect(&request)?.directories(request.url.get(DIRECTORY_PARAMETER), &request.user.name).await;
+    static_page(request, move |view, _| Some(files::largest(view, &directories, &largest))).await
 }
 
 pub(crate) async fn largest_csv(request: UserRequest) -> HandlerResult {
@@ -111,7 +125,11 @@ pub(crate) async fn largest_csv(request: UserRequest) -> HandlerResult {
             time(data::unix_time(file.last_access)),
         ]
     });
-    csv(["path", "bytes", "allocated_bytes", "user", "last_access"].map(cell), rows)
+    csv(
+        &[request.url.get("name"), "largest"],
+        ["path", "bytes", "allocated_bytes", "user", "last_access"].map(cell),
+        rows,
+    )
 }
 
 pub(crate) async fn preview_page(request: UserRequest) -> HandlerResult {
@@ -125,8 +143,9 @@ pub(crate) async fn preview_page(request: UserRequest) -> HandlerResult {
     static_page(request, move |view, _| files::preview(view, preview.as_ref())).await
 }
 
-/// Serves the form that asks for the path to undelete. Submitting the form opens the dry run of the action.
+/// Lists the deleted files, below a form that asks for a path. Choosing a path opens the dry run of the action.
 pub(crate) async fn undelete_form(request: UserRequest) -> HandlerResult {
     request.require(Role::Administrator)?;
-    static_page(request, |view, _| undelete::form(view)).await
+    let deleted = connect(&request)?.deleted(request.url.get(DIRECTORY_PARAMETER), &request.user.name).await;
+    static_page(request, move |view, _| undelete::form(view, &deleted)).await
 }

@@ -21,7 +21,7 @@ pub(crate) async fn events(request: UserRequest) -> HandlerResult {
                 [&time(event.at), event.subsystem.name(), &event.subject, &event.what, &event.text, &event.by]
                     .map(cell)
             });
-            csv(["time", "part", "subject", "event", "text", "by"].map(cell), rows)
+            csv(&["events"], ["time", "part", "subject", "event", "text", "by"].map(cell), rows)
         })
         .await
 }
@@ -43,7 +43,11 @@ pub(crate) async fn alerts(request: UserRequest) -> HandlerResult {
                 ]
                 .map(cell)
             });
-            csv(["since", "severity", "part", "subject", "text", "command", "seen by"].map(cell), rows)
+            csv(
+                &["alerts"],
+                ["since", "severity", "part", "subject", "text", "command", "seen by"].map(cell),
+                rows,
+            )
         })
         .await
 }
@@ -62,7 +66,11 @@ pub(crate) async fn widget(request: UserRequest) -> HandlerResult {
                     titles.push(cell(&format!("{} {}", group.name, metric.name)));
                 }
             }
-            csv(titles, (0..grid.points).map(|point| widget_row(&groups, &grid, point)))
+            csv(
+                &["chart", view.url.get("figure")],
+                titles,
+                (0..grid.points).map(|point| widget_row(&groups, &grid, point)),
+            )
         })
         .await
 }
@@ -84,14 +92,21 @@ pub(super) fn cell(text: &str) -> String {
     printable(without_formulas(text))
 }
 
+/// The name of the download consists of `words` and the date.
 pub(super) fn csv<Row: IntoIterator<Item = String>>(
+    words: &[&str],
     head: Row,
     rows: impl Iterator<Item = Row>,
 ) -> HandlerResult {
     let mut text = csv::Writer::from_writer(Vec::new());
     std::iter::once(head).chain(rows).try_for_each(|row| text.write_record(row)).map_err(io::Error::from)?;
     let text = text.into_inner().map_err(|error| error.into_error())?;
-    Ok(([(CONTENT_TYPE, "text/csv; charset=utf-8"), (CONTENT_DISPOSITION, "attachment")], text)
+
+    // The words come from the URL, and must not end the header's value.
+    let mut name = format!("{}-{}", words.join("-"), crate::time::show(crate::time::now(), "%Y-%m-%d"));
+    name.retain(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+    let disposition = format!("attachment; filename=\"{name}.csv\"");
+    Ok(([(CONTENT_TYPE, "text/csv; charset=utf-8"), (CONTENT_DISPOSITION, &disposition)], text)
         .into_response())
 }
 

@@ -11,15 +11,18 @@ use std::{fmt, io};
 
 use axum::Router;
 use coordinatool_system::accept::{self, Listener};
+use coordinatool_tls::pki::{Endpoint, WEB_API_PROTOCOL};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use rustls::ServerConfig;
+use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 
 use super::App;
 use super::certificate::{Certificate, host_name};
@@ -73,12 +76,23 @@ enum Protocol {
     Http2,
 }
 
+/// What the HTTPS port serves.
+#[derive(Clone)]
+struct Https {
+    tls: Arc<ServerConfig>,
+    router: Router,
+    /// For `ctool`, if the site has certificates.
+    for_certificates: Option<(Endpoint, Router)>,
+}
+
 /// Binds the configured sockets and spawns the tasks that serve them until the process exits. Returns the URL
 /// of the HTTPS port, or `None` if only a proxy can connect.
 pub(crate) async fn listen(config: &Config, directory: &Path, app: App) -> io::Result<Option<String>> {
     let app = Arc::new(app);
     tokio::spawn(app.clone().clean_caches());
 
+    let for_certificates =
+        app.apis.certificate().map(|tls| (tls.clone(), super::certificate_router(app.clone())));
     let router = super::router(app);
     if let Some(path) = &config.proxy_socket {
         tokio::spawn(serve_proxy(bind(path).map_err(at(path))?, router.clone()));
@@ -98,7 +112,7 @@ pub(crate) async fn listen(config: &Config, directory: &Path, app: App) -> io::R
 
     let url = format!("https://{}/", url_authority(listener.local_addr()?));
     tracing::info!("coordinatool {} listening on {url}", coordinatool_base::VERSION);
-    tokio::spawn(serve_browsers(listener, tls, certificate, router));
+    tokio::spawn(serve_https(listener, Https { tls, router, for_certificates }, certificate));
     Ok(Some(url))
 }
 
@@ -155,26 +169,21 @@ async fn serve_proxy(listener: UnixListener, router: Router) {
 
 /// Accepts HTTPS connections forever, and serves each in its own task. A connection beyond
 /// `MAX_CONNECTIONS_PER_ADDRESS` is closed without a response.
-async fn serve_browsers(
-    listener: TcpListener,
-    mut tls: TlsAcceptor,
-    certificate: Certificate,
-    router: Router,
-) {
+async fn serve_https(listener: TcpListener, mut https: Https, certificate: Certificate) {
     let mut certificate_loaded_at = Instant::now();
     let serve_connection = |stream, from: SocketAddr| {
         // A renewed certificate takes effect without a restart.
         if certificate_loaded_at.elapsed() > CERTIFICATE_RELOAD_INTERVAL {
             certificate_loaded_at = Instant::now();
             match certificate.load() {
-                Ok(reloaded) => tls = reloaded,
+                Ok(reloaded) => https.tls = reloaded,
                 Err(error) => {
                     tracing::warn!("cannot reload the HTTPS certificate; keeping the previous one: {error}");
                 }
             }
         }
 
-        let serving = serve_tls(stream, tls.clone(), Peer::Client(from.ip()), router.clone());
+        let serving = serve_tls(stream, https.clone(), Peer::Client(from.ip()));
         async move {
             if let Err(error) = serving.await {
                 tracing::debug!("connection from {from} failed: {error}");
@@ -189,7 +198,7 @@ async fn serve_browsers(
         .await;
 }
 
-async fn serve_tls(mut stream: TcpStream, tls: TlsAcceptor, peer: Peer, router: Router) -> io::Result<()> {
+async fn serve_tls(mut stream: TcpStream, https: Https, peer: Peer) -> io::Result<()> {
     stream.set_nodelay(true)?;
 
     let mut first_bytes = [0; 4096];
@@ -201,7 +210,17 @@ async fn serve_tls(mut stream: TcpStream, tls: TlsAcceptor, peer: Peer, router: 
         return stream.write_all(HTTPS_REQUIRED_RESPONSE).await;
     }
 
-    let stream = timeout(CLIENT_TIMEOUT, tls.accept(stream)).await??;
+    let handshake = timeout(CLIENT_TIMEOUT, LazyConfigAcceptor::new(Acceptor::default(), stream)).await??;
+    let offers_certificate =
+        handshake.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == WEB_API_PROTOCOL));
+    let (tls, router) = match https.for_certificates {
+        Some((endpoint, router)) if offers_certificate => {
+            (Arc::new(endpoint.web_api_server_config().await?), router)
+        }
+        _ => (https.tls, https.router),
+    };
+
+    let stream = timeout(CLIENT_TIMEOUT, handshake.into_stream(tls)).await??;
     let (_, session) = stream.get_ref();
     let protocol = if session.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
     serve_http(stream, protocol, peer, router).await

@@ -28,6 +28,7 @@ use axum::http::header::LOCATION;
 use axum::middleware::{Next, from_fn};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
+use coordinatool_web_api::{SITE_PATH, SUMMARY_PATH};
 pub(crate) use listen::listen;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -71,6 +72,8 @@ pub(crate) struct App {
     /// Limits concurrent password checks. It is separate from `rendering_permits`, so that unauthenticated
     /// clients cannot block page rendering.
     hashing_permits: Arc<Semaphore>,
+    /// Likewise for the summary.
+    summary_permits: Arc<Semaphore>,
     /// Limits concurrent runs of `lfs path2fid`.
     path_lookup_permits: Arc<Semaphore>,
 }
@@ -110,6 +113,7 @@ impl App {
             updates: Cache::new(),
             rendering_permits: Semaphore::new(MAX_CONCURRENT_RENDERINGS).into(),
             hashing_permits: Semaphore::new(MAX_CONCURRENT_PASSWORD_CHECKS).into(),
+            summary_permits: Semaphore::new(1).into(),
             path_lookup_permits: Semaphore::new(MAX_CONCURRENT_PATH_LOOKUPS).into(),
         })
     }
@@ -125,7 +129,7 @@ impl App {
     }
 }
 
-/// Builds the router. Every handler except login and assets takes a [`guard::UserRequest`], which can only be
+/// Builds the router. Every handler except login, assets and the summary takes a [`guard::UserRequest`], which can only be
 /// extracted from an authenticated request.
 fn router(app: Arc<App>) -> Router {
     Router::new()
@@ -137,7 +141,8 @@ fn router(app: Arc<App>) -> Router {
         .route("/events.csv", get(export::events))
         .route("/alerts.csv", get(export::alerts))
         .route("/widget.csv", get(export::widget))
-        .route("/api/v1/site", get(api::site))
+        .route(SITE_PATH, get(api::site))
+        .route(SUMMARY_PATH, get(api::summary))
         .route("/api/v1/openapi.json", get(api::document))
         .route("/metrics", get(api::metrics))
         .route(concat!(env!("ASSETS"), "/{name}"), get(assets::file))
@@ -145,6 +150,11 @@ fn router(app: Arc<App>) -> Router {
         .layer(from_fn(keep_range_in_redirect))
         .layer(from_fn(guard::secure_request))
         .with_state(app)
+}
+
+/// The routes for a client that has shown a certificate. It has no account, so it can change nothing.
+fn certificate_router(app: Arc<App>) -> Router {
+    Router::new().route(SITE_PATH, get(api::site_for_certificate)).with_state(app)
 }
 
 /// The pages that show the state and the history of the site.

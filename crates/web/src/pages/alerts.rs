@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use super::cell::Cell;
 use super::events::subsystem_choice;
 use super::parts::{self, badge, message, post_form};
+use super::tone::Tone;
 use super::{Page, View};
 use crate::alerts::{Alert, Silence, SuggestedAction, severity_name};
 use crate::auth::{Role, User};
@@ -185,8 +186,8 @@ fn silence_note(silence: &Silence) -> Markup {
 
 pub(crate) fn alert_details(alert: &Alert, role: Role) -> Markup {
     let severity = severity_name(alert.severity);
-    let tone = if alert.is_muted() { "plain" } else { severity };
-    let state = if alert.is_planned() { badge("plain", "planned") } else { badge(tone, severity) };
+    let tone = if alert.is_muted() { Tone::Plain } else { Tone::of_alert(alert.severity) };
+    let state = if alert.is_planned() { badge(Tone::Plain, "planned") } else { badge(tone, severity) };
     html! { (state) (headline(alert)) (advice(alert, role)) }
 }
 

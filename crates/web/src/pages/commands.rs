@@ -9,6 +9,7 @@ use serde::Deserialize;
 use super::cell::Cell;
 use super::parts::{badge, fact, lines, link, or_dash, query_error, stale_warning};
 use super::table::Table;
+use super::tone::Tone;
 use super::{Page, View};
 use crate::actions::ActionScope;
 use crate::collect::Query;
@@ -52,11 +53,11 @@ pub(crate) fn table(view: &View<'_>, table: Table<'_>) -> Markup {
 
 pub(crate) fn progress(progress: &Progress) -> Markup {
     match progress {
-        Progress::Running { doing } => html! { (badge("warning", "in progress")) (doing) },
+        Progress::Running { doing } => html! { (badge(Tone::Warning, "in progress")) (doing) },
         Progress::Done { result } => {
-            html! { (badge("ok", "done")) @if Progress::has_details(result) { (result) } }
+            html! { (badge(Tone::Ok, "done")) @if Progress::has_details(result) { (result) } }
         }
-        Progress::Failed { reason } => html! { (badge("critical", "failed")) (reason) },
+        Progress::Failed { reason } => html! { (badge(Tone::Failed, "failed")) (reason) },
     }
 }
 
@@ -87,7 +88,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
         section.card #command {
             header {
                 p role="status" {
-                    @if is_cancelling { (badge("warning", "cancelling")) }
+                    @if is_cancelling { (badge(Tone::Warning, "cancelling")) }
                     (progress(&command.progress))
                 }
                 div {
@@ -150,10 +151,10 @@ fn jobs_table(view: &View<'_>, jobs: &[JobStatus]) -> Markup {
 
 fn job_row(job: &JobStatus) -> Vec<Cell> {
     let tone = match job.state {
-        JobState::Pending => "plain",
-        JobState::Running => "warning",
-        JobState::Done => "ok",
-        JobState::Failed => "critical",
+        JobState::Pending => Tone::Plain,
+        JobState::Running => Tone::Warning,
+        JobState::Done => Tone::Ok,
+        JobState::Failed => Tone::Failed,
     };
     vec![
         Cell::text(html! { b { (job.object) } " " (job.what) }),
@@ -165,9 +166,9 @@ fn job_row(job: &JobStatus) -> Vec<Cell> {
 /// without an exit code shows its outcome in that column.
 fn step_row(view: &View<'_>, step: &Step) -> Vec<Cell> {
     let state = match &step.end {
-        None => badge("warning", "running"),
-        Some(end) if end.outcome.succeeded() => badge("ok", "done"),
-        Some(end) => html! { (badge("critical", "failed")) (end.reason) },
+        None => badge(Tone::Warning, "running"),
+        Some(end) if end.outcome.succeeded() => badge(Tone::Ok, "done"),
+        Some(end) => html! { (badge(Tone::Failed, "failed")) (end.reason) },
     };
     let exit_code = match step.end.as_ref().map(|end| &end.outcome) {
         Some(Outcome::Exited(code)) => Cell::number(Some(f64::from(*code)), code),

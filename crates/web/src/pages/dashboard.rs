@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_web_api::FileSystemHealth;
 use maud::{Markup, html};
 
 use super::file_system::{space, sum};
 use super::parts::{badge, fact, link, post_form, selector_links};
+use super::tone::Tone;
 use super::{Page, View, data, incidents, planned};
 use crate::alerts::recurring_errors::{self, RecurringErrors};
-use crate::alerts::{abbreviated_list, severity_name};
+use crate::alerts::{Severity, abbreviated_list};
 use crate::auth::{Role, User};
 use crate::metrics::ObjectKind;
 use crate::site::Site;
@@ -18,6 +20,7 @@ use crate::site::target::Target;
 use crate::time::time_of_day;
 use crate::units::duration;
 use crate::url::Url;
+use crate::verdict;
 use crate::widget::Widget;
 
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
@@ -123,7 +126,7 @@ fn errors_summary(view: &View<'_>, all: &[RecurringErrors]) -> Markup {
         @if !all.is_empty() {
             div.checks {
                 p {
-                    span.warning { "Recurring errors: " }
+                    b { "Recurring errors: " }
                     @for errors in all.iter().take(MAX_HOSTS) {
                         "Lustre on " (errors.host) " has been logging "
                         a href=(Url::new("/logs").with("server", &errors.host)) { "errors" }
@@ -147,7 +150,7 @@ fn slowdowns_summary(slowdowns: &[Slowdown]) -> Markup {
     html! {
         div.checks {
             p {
-                span.warning { "Slower than usual: " } (link("/target", &worst.target)) " on " (worst.server)
+                b { "Slower than usual: " } (link("/target", &worst.target)) " on " (worst.server)
                 @if !others.is_empty() { ", and " (others.len()) " more" }
                 ". It takes " (duration(worst.seconds)) " for " (worst.operation.noun())
                 ", and usually " (duration(worst.usual_seconds))
@@ -184,50 +187,36 @@ fn checks_summary(checks: &[Check]) -> Markup {
     }
 }
 
-/// Renders the severity and the number of a file system's open incidents. The file system is shown as healthy
-/// only if it has no open incident, no target is stopped or slower than usual, no error recurs, and every
-/// check that is set up has current data.
+/// Renders the health of a file system, and the number of its open incidents.
 fn health(view: &View<'_>, name: &str, targets: &[&Target], findings: &Findings) -> Markup {
-    let open: Vec<_> = view.incidents.open.iter().filter(|incident| incident.alerts.affects(name)).collect();
-    let Some(worst) = open.first() else {
-        return state_without_incident(view.site, targets, findings);
-    };
-
-    // Planned and then muted incidents are sorted last. If the first incident is planned or muted, so are all
-    // the others.
+    let incidents = view.incidents.open.iter().filter(|incident| incident.alerts.affects(name));
+    let open = incidents.clone().count();
+    let muted = incidents.filter(|incident| incident.alerts.is_muted()).count();
     let list_page = Url::new("/incidents").with("only", name);
-    if worst.alerts.is_muted() {
-        return html! { a href=(list_page) { (badge("plain", format!("{} muted", open.len()))) } };
-    }
-    let severity = severity_name(worst.alerts.severity());
-    html! {
-        @if worst.alerts.is_planned() { (badge("warning", "planned work")) }
-        @else { (badge(severity, severity)) }
-        a href=(list_page) { (open.len()) @if open.len() == 1 { " incident" } @else { " incidents" } }
-    }
-}
+    let with_incidents = |tone, label| {
+        html! {
+            (badge(tone, label))
+            a href=(list_page) { (open) @if open == 1 { " incident" } @else { " incidents" } }
+        }
+    };
+    let muted_link = || html! { a href=(list_page) { (badge(Tone::Plain, format!("{muted} muted"))) } };
 
-fn state_without_incident(site: &Site, targets: &[&Target], findings: &Findings) -> Markup {
-    let Findings { slowdowns, errors, checks } = findings;
-
-    // A target that an operator has stopped raises no alert, but clients still have to wait for it.
-    let stopped = targets.iter().filter(|target| site.is_stopped_deliberately(target)).count();
-    let has_unknown = checks.iter().any(|check| matches!(check.state, CheckState::Unknown { .. }));
-    let has_checked = checks.iter().any(|check| matches!(check.state, CheckState::Checked));
-    if !site.is_complete() {
-        badge("plain", "waiting for data")
-    } else if stopped > 0 {
-        badge("warning", format!("{stopped} of {} targets stopped", targets.len()))
-    } else if !has_checked {
-        badge("warning", "unknown")
-    } else if !slowdowns.is_empty() {
-        badge("warning", "slower than usual")
-    } else if !errors.is_empty() {
-        badge("warning", "recurring errors")
-    } else if has_unknown {
-        badge("warning", "partly unknown")
-    } else {
-        badge("ok", "healthy")
+    match verdict::health_of(name, &findings.checks, view.site, view.incidents) {
+        FileSystemHealth::Healthy => badge(Tone::Ok, "healthy"),
+        FileSystemHealth::Warning => with_incidents(Tone::Warning, "warning"),
+        FileSystemHealth::Critical => with_incidents(Tone::of_alert(Severity::Critical), "critical"),
+        FileSystemHealth::Planned => with_incidents(Tone::Warning, "planned work"),
+        FileSystemHealth::Muted => muted_link(),
+        FileSystemHealth::Stopped => {
+            let stopped = verdict::stopped_targets(name, view.site);
+            badge(Tone::Warning, format!("{stopped} of {} targets stopped", targets.len()))
+        }
+        FileSystemHealth::NotChecked => badge(Tone::Plain, "not checked"),
+        FileSystemHealth::Unknown if !view.site.is_complete() => badge(Tone::Plain, "waiting for data"),
+        FileSystemHealth::Unknown if open > muted => with_incidents(Tone::Warning, "partly unknown"),
+        FileSystemHealth::Unknown => {
+            html! { (badge(Tone::Warning, "partly unknown")) @if muted > 0 { (muted_link()) } }
+        }
     }
 }
 
@@ -318,24 +307,9 @@ mod tests {
     use crate::site::checks::CheckKind;
 
     #[test]
-    fn only_a_file_system_without_unknown_checks_or_errors_is_green() {
-        let check = |state| Check { kind: CheckKind::Storage, state };
-        let checked = || check(CheckState::Checked);
-        let not_set_up = || check(CheckState::NotSetUp { reason: "no probe".into() });
-        let unknown = || check(CheckState::Unknown { reason: "<oss1> hangs".into() });
-        let errors = RecurringErrors { host: "oss1".into(), targets: [].into(), since: 0 };
-
-        for (checks, errors, is_green) in [
-            (vec![checked(), not_set_up()], vec![], true),
-            (vec![checked(), unknown()], vec![], false),
-            (vec![checked()], vec![errors], false),
-            (vec![not_set_up()], vec![], false),
-            (vec![], vec![], false),
-        ] {
-            let findings = Findings { slowdowns: Vec::new(), errors, checks };
-            let state = state_without_incident(&Site::default(), &[], &findings);
-            assert_eq!(state.0.contains("badge ok"), is_green);
-        }
-        assert_eq!(checks_summary(&[unknown(), unknown()]).0.matches("&lt;oss1&gt; hangs").count(), 1);
+    fn a_reason_for_several_unknown_checks_is_shown_once() {
+        let unknown =
+            Check { kind: CheckKind::Storage, state: CheckState::Unknown { reason: "<oss1> hangs".into() } };
+        assert_eq!(checks_summary(&[unknown.clone(), unknown]).0.matches("&lt;oss1&gt; hangs").count(), 1);
     }
 }

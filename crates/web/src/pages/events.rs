@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use super::cell::Cell;
 use super::parts::{badge, selector_links};
 use super::table::Table;
+use super::tone::Tone;
 use super::{Page, View};
 use crate::events::{self, Event, Subsystem};
 use crate::site::daemon::HsmFile;
@@ -80,10 +81,12 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
 
 fn event_cells(view: &View<'_>, event: &Event) -> Vec<Cell> {
     let tone = match event.what.as_str() {
-        "critical" | "lost" | "failed" | "frozen" | "gave_up" | "disk_in_use" | "fence_failed" => "critical",
-        "warning" | "fencing" | "fence" | "evicted" | "quarantined" | "away" => "warning",
-        "cleared" | "running" | "connected" => "ok",
-        _ => "plain",
+        "critical" | "lost" | "failed" | "frozen" | "gave_up" | "disk_in_use" | "fence_failed" => {
+            Tone::Failed
+        }
+        "warning" | "fencing" | "fence" | "evicted" | "quarantined" | "away" => Tone::Warning,
+        "cleared" | "running" | "connected" => Tone::Ok,
+        _ => Tone::Plain,
     };
     vec![
         Cell::time(event.at),

@@ -6,6 +6,7 @@ use coordinatool_observer_api::source_name;
 use maud::{Markup, html};
 
 use super::parts::{DASH, badge, fact, link, list, or_dash, usage_bar};
+use super::tone::Tone;
 use super::{Page, View, dashboard, servers, target, target_health};
 use crate::metrics::{Aggregation, ObjectKind};
 use crate::site::target::{MountState, Target, inodes, round_like_df, space_used, total};
@@ -108,7 +109,7 @@ fn partial<'a>(
     html! {
         @if current < all {
             br; span title={ "Only " (current) " of " (all) " targets have current data." } {
-                (badge("warning", format!("partial: {current} of {all} targets")))
+                (badge(Tone::Warning, format!("partial: {current} of {all} targets")))
             }
         }
     }

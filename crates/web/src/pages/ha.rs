@@ -8,6 +8,7 @@ use maud::{Markup, html};
 
 use super::cell::Cell;
 use super::parts::{badge, link, list, message, or_dash, stale_warning};
+use super::tone::Tone;
 use super::{Page, View, commands, failovers};
 use crate::actions::ActionScope;
 use crate::events::Subsystem;
@@ -50,7 +51,7 @@ fn state_name(state: impl serde::Serialize) -> String {
 fn maintenance_badge(until: Option<i64>) -> Markup {
     html! {
         @if let Some(until) = until {
-            (badge("warning", format!("maintenance until {}", format_time(seconds(until)))))
+            (badge(Tone::Warning, format!("maintenance until {}", format_time(seconds(until)))))
         }
     }
 }
@@ -81,7 +82,7 @@ fn summary(view: &View<'_>, address: &str, status: &DetailedStatus) -> Markup {
             }
             (stale_warning(&view.site.managers[address].connection))
             p {
-                @if only_monitors { (badge("warning", "monitoring only")) }
+                @if only_monitors { (badge(Tone::Warning, "monitoring only")) }
                 (maintenance_badge(status.maintenance_until))
                 (running) " of " (status.groups.len()) " groups are running, "
                 (away) " not on their home host. "
@@ -134,11 +135,13 @@ fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
 /// offers only `manage`.
 fn group_cells(view: &View<'_>, address: &str, group: &GroupStatus) -> Vec<Cell> {
     let (tone, verbs) = match group.phase {
-        Phase::Running => ("ok", ["move", "stop"]),
-        Phase::Planned | Phase::Starting | Phase::Stopping | Phase::Partial => ("warning", ["start", "stop"]),
-        Phase::Stopped if group.stopped_by_operator => ("plain", ["start", "move"]),
+        Phase::Running => (Tone::Ok, ["move", "stop"]),
+        Phase::Planned | Phase::Starting | Phase::Stopping | Phase::Partial => {
+            (Tone::Warning, ["start", "stop"])
+        }
+        Phase::Stopped if group.stopped_by_operator => (Tone::Plain, ["start", "move"]),
         // The group is down although it should run. Recorded failures may keep it from starting.
-        _ => ("critical", ["start", "clear"]),
+        _ => (view.fault_tone(group.id.as_str()), ["start", "clear"]),
     };
     let verbs: &[&str] = if group.managed { &verbs } else { &["manage"] };
 
@@ -146,12 +149,12 @@ fn group_cells(view: &View<'_>, address: &str, group: &GroupStatus) -> Vec<Cell>
         Cell::header(group.id.as_str()),
         Cell::plain(html! {
             (badge(tone, state_name(group.phase))) (maintenance_badge(group.maintenance_until))
-            @if !group.managed { (badge("warning", "unmanaged")) }
+            @if !group.managed { (badge(Tone::Warning, "unmanaged")) }
             @for reason in &group.waits_for { div.note { (message(reason)) } }
         }),
         Cell::unbroken(html! {
             (or_dash(group.location.as_ref().map(HostId::as_str)))
-            @if is_away_from_home(group) { " " (badge("warning", "not on home host")) }
+            @if is_away_from_home(group) { " " (badge(Tone::Warning, "not on home host")) }
         }),
         Cell::unbroken(group.home.as_str()),
         Cell::plain(list(group.failover.iter().map(HostId::as_str))),
@@ -190,7 +193,7 @@ fn host_cells(view: &View<'_>, address: &str, status: &DetailedStatus, host: &Ho
 
     vec![
         Cell::header(link("/server", host.id.as_str())),
-        Cell::plain(host_state(host)),
+        Cell::plain(host_state(view, host)),
         Cell::time(since),
         Cell::plain(or_dash(host.power.as_ref().map(|power| &power.said))),
         Cell::plain(&host.fencing),
@@ -199,16 +202,16 @@ fn host_cells(view: &View<'_>, address: &str, status: &DetailedStatus, host: &Ho
     ]
 }
 
-pub(crate) fn host_state(host: &HostStatus) -> Markup {
+pub(crate) fn host_state(view: &View<'_>, host: &HostStatus) -> Markup {
     let tone = match host.state {
-        HostState::Connected => "ok",
-        HostState::Suspect | HostState::AgentDown => "warning",
-        _ => "critical",
+        HostState::Connected => Tone::Ok,
+        HostState::Suspect | HostState::AgentDown => Tone::Warning,
+        _ => view.fault_tone(host.id.as_str()),
     };
     html! {
         (badge(tone, state_name(host.state))) (maintenance_badge(host.maintenance_until))
-        @if !host.active { (badge("warning", "deactivated")) }
-        @if host.fenced { (badge("warning", "fenced")) }
+        @if !host.active { (badge(Tone::Warning, "deactivated")) }
+        @if host.fenced { (badge(Tone::Warning, "fenced")) }
         @if host.state != HostState::Connected { div.note { (host.detail) } }
     }
 }
@@ -257,7 +260,7 @@ fn pacemaker(view: &View<'_>) -> Markup {
     let nodes = view.table("nodes", "Pacemaker nodes", &["Node", "State"]).with_short_pages().render(
         nodes,
         |node| node.name.clone(),
-        |node| pacemaker_node_cells(node),
+        |node| pacemaker_node_cells(view, node),
     );
 
     let mut resources: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.resources).collect();
@@ -267,32 +270,32 @@ fn pacemaker(view: &View<'_>) -> Markup {
         view.table("pacemaker", "Resources managed by Pacemaker", &columns).with_short_pages().render(
             resources,
             |resource| format!("{} {}", resource.id, resource.hosts.join(" ")),
-            |resource| pacemaker_resource_cells(resource),
+            |resource| pacemaker_resource_cells(view, resource),
         );
 
     html! { (nodes) (resources) }
 }
 
-fn pacemaker_node_cells(node: &PacemakerHost) -> Vec<Cell> {
+fn pacemaker_node_cells(view: &View<'_>, node: &PacemakerHost) -> Vec<Cell> {
     let state = html! {
-        @if node.online { (badge("ok", "online")) } @else { (badge("critical", "offline")) }
-        @if node.unclean { (badge("warning", "unclean")) }
-        @if node.standby { (badge("warning", "standby")) }
-        @if node.maintenance { (badge("warning", "maintenance")) }
+        @if node.online { (badge(Tone::Ok, "online")) } @else { (badge(view.fault_tone(&node.name), "offline")) }
+        @if node.unclean { (badge(Tone::Warning, "unclean")) }
+        @if node.standby { (badge(Tone::Warning, "standby")) }
+        @if node.maintenance { (badge(Tone::Warning, "maintenance")) }
     };
     vec![Cell::header(&node.name), Cell::text(state)]
 }
 
-fn pacemaker_resource_cells(resource: &PacemakerResource) -> Vec<Cell> {
+fn pacemaker_resource_cells(view: &View<'_>, resource: &PacemakerResource) -> Vec<Cell> {
     let state = if resource.failed {
-        badge("critical", "failed")
+        badge(view.fault_tone(&resource.id), "failed")
     } else {
-        badge(if resource.hosts.is_empty() { "plain" } else { "ok" }, resource.role.to_lowercase())
+        badge(if resource.hosts.is_empty() { Tone::Plain } else { Tone::Ok }, resource.role.to_lowercase())
     };
     vec![
         Cell::header(&resource.id),
         Cell::plain(&resource.agent),
-        Cell::plain(html! { (state) @if !resource.managed { (badge("warning", "unmanaged")) } }),
+        Cell::plain(html! { (state) @if !resource.managed { (badge(Tone::Warning, "unmanaged")) } }),
         Cell::plain(list(&resource.hosts)),
     ]
 }

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use super::cell::Cell;
 use super::parts::{DASH, badge, fact, get_form, list, or_dash, selector_links, stale_warning};
 use super::table::Table;
+use super::tone::Tone;
 use super::{Page, View};
 use crate::actions::{self, ActionScope};
 use crate::auth::Role;
@@ -154,12 +155,18 @@ impl<'a> Hsm<'a> {
             |daemon| format!("{} {}", daemon.name, daemon_role(daemon.role)),
             |daemon| {
                 let is_standby = daemon.role == DaemonRole::Standby;
-                let health =
-                    if daemon.healthy { badge("ok", "healthy") } else { badge("warning", "unhealthy") };
+                let health = if daemon.healthy {
+                    badge(Tone::Ok, "healthy")
+                } else {
+                    badge(Tone::Warning, "unhealthy")
+                };
                 let can_take_over = is_standby && daemon.healthy;
                 vec![
                     Cell::header(&daemon.name),
-                    Cell::plain(badge(if is_standby { "plain" } else { "ok" }, daemon_role(daemon.role))),
+                    Cell::plain(badge(
+                        if is_standby { Tone::Plain } else { Tone::Ok },
+                        daemon_role(daemon.role),
+                    )),
                     Cell::plain(health),
                     Cell::plain(&daemon.version),
                     Cell::text(daemon_note(group, daemon)),
@@ -216,10 +223,10 @@ impl<'a> Hsm<'a> {
             return html! { (DASH) };
         }
         if self.status.lock != Lock::Unlocked {
-            return badge("warning", "the daemon is locked");
+            return badge(Tone::Warning, "the daemon is locked");
         }
         if let Some(error) = queue.paused {
-            return html! { (badge("critical", "paused")) (errno(error)) };
+            return html! { (badge(self.view.fault_tone(&self.status.fsname), "paused")) (errno(error)) };
         }
 
         // `movers` also lists command-line clients, so skip those. A mover without archive ids serves all
@@ -229,10 +236,10 @@ impl<'a> Hsm<'a> {
             .filter(|mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(&queue.archive_id))
             .collect();
         if eligible.is_empty() {
-            return badge("critical", "no mover serves this archive");
+            return badge(self.view.fault_tone(&self.status.fsname), "no mover serves this archive");
         }
         if eligible.iter().all(|mover| mover.drained || mover.quarantined.is_some()) {
-            return badge("warning", "all eligible movers are drained or quarantined");
+            return badge(Tone::Warning, "all eligible movers are drained or quarantined");
         }
 
         // A request is stranded if it may run only on certain movers, and none of those is connected.
@@ -242,7 +249,10 @@ impl<'a> Hsm<'a> {
             .map(|stranded| stranded.requests)
             .sum();
         if stranded_requests > 0 {
-            return badge("critical", format!("requests with no eligible mover: {stranded_requests}"));
+            return badge(
+                self.view.fault_tone(&self.status.fsname),
+                format!("requests with no eligible mover: {stranded_requests}"),
+            );
         }
         html! { "waiting for a free mover" }
     }
@@ -265,11 +275,11 @@ impl<'a> Hsm<'a> {
     fn mover_cells(&self, mover: &Mover) -> Vec<Cell> {
         let (tone, verb) = match mover.state() {
             // `release` ends the quarantine. It is unrelated to releasing a file.
-            "quarantined" => ("critical", "release"),
-            _ if mover.drained => ("warning", "undrain"),
+            "quarantined" => (self.view.fault_tone(&self.status.fsname), "release"),
+            _ if mover.drained => (Tone::Warning, "undrain"),
             // Disconnected, or on trial after a quarantine.
-            "away" | "probation" => ("warning", "drain"),
-            _ => ("ok", "drain"),
+            "away" | "probation" => (Tone::Warning, "drain"),
+            _ => (Tone::Ok, "drain"),
         };
         let report = mover.report.as_ref();
         let throughput = report.map(|report| report.bytes_per_second as f64);

@@ -8,6 +8,7 @@ use coordinatool_observer_api::logs::{Line, MICROS_PER_SECOND, Severity};
 use maud::{Markup, html};
 
 use super::parts::{badge, get_form, link, list, selector_links};
+use super::tone::Tone;
 use super::{Page, View};
 use crate::activity::ActorKind;
 use crate::auth::Role;
@@ -72,7 +73,7 @@ fn live_switch(url: &Url, filter: &Filter<'_>, newest: Option<&Row<'_>>) -> Mark
             a.button data-range="" href=(url.without(&["before", "to"])) { "Follow live" }
         } @else if let Some(newest) = newest {
             p {
-                (badge("ok", "live"))
+                (badge(Tone::Ok, "live"))
                 a.button href=(url.with("before", newest.latest.time_us + 1)) { "Pause" }
             }
         }
@@ -191,7 +192,7 @@ fn problems(store: &Store, filter: &Filter<'_>) -> Markup {
     html! {
         @for (problem, servers) in servers_by_problem {
             p {
-                (badge("warning", "incomplete")) (list(servers.iter().take(MAX_NAMED_SERVERS)))
+                (badge(Tone::Warning, "incomplete")) (list(servers.iter().take(MAX_NAMED_SERVERS)))
                 @if servers.len() > MAX_NAMED_SERVERS { " and " (servers.len() - MAX_NAMED_SERVERS) " more" }
                 ": " (problem)
             }
@@ -225,9 +226,9 @@ fn row(view: &View<'_>, url: &Url, row: &Row<'_>) -> Markup {
 
 fn severity_badge(severity: Severity) -> Markup {
     match severity {
-        Severity::Error => badge("critical", "error"),
-        Severity::Warning => badge("warning", "warning"),
-        Severity::Info => badge("plain", "info"),
+        Severity::Error => badge(Tone::Failed, "error"),
+        Severity::Warning => badge(Tone::Warning, "warning"),
+        Severity::Info => badge(Tone::Plain, "info"),
     }
 }
 

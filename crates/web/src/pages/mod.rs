@@ -35,6 +35,7 @@ pub(crate) mod storage;
 mod table;
 pub(crate) mod target;
 mod target_health;
+mod tone;
 pub(crate) mod widget;
 
 use maud::Markup;

@@ -5,6 +5,7 @@ use std::error::Error;
 use maud::{Markup, Render, html};
 
 use super::View;
+use super::tone::Tone;
 use crate::actions::{self, ActionScope};
 use crate::auth::User;
 use crate::site::ConnectionState;
@@ -19,10 +20,8 @@ pub(crate) fn link(path: &str, name: &str) -> Markup {
     html! { a.name href=(Url::of(path, name)) { (name) } }
 }
 
-/// Renders a status badge. `tone` is the CSS class that sets its color: `ok`, `warning`, `critical` or
-/// `plain`.
-pub(crate) fn badge(tone: &str, text: impl Render) -> Markup {
-    html! { span.badge.(tone) { (text) } " " }
+pub(crate) fn badge(tone: Tone, text: impl Render) -> Markup {
+    html! { span.badge.(tone.class()) { (text) } " " }
 }
 
 /// Renders a command line. The style sheet keeps each word on one line, also if it has a hyphen.
@@ -123,7 +122,7 @@ pub(crate) fn hidden_fields(url: &Url) -> Markup {
 pub(crate) fn stale_warning(connection: &ConnectionState) -> Markup {
     html! {
         @if matches!(connection, ConnectionState::Lost(_)) {
-            p { (badge("critical", "not responding")) "Showing the last known state." }
+            p { (badge(Tone::Warning, "not responding")) "Showing the last known state." }
         }
     }
 }
@@ -132,7 +131,7 @@ pub(crate) fn stale_warning(connection: &ConnectionState) -> Markup {
 pub(crate) fn query_error(view: &View<'_>, error: &dyn Error) -> Markup {
     html! {
         p.card role="alert" {
-            (badge("critical", "unavailable")) (error) " " a.button href=(view.url) { "Try again" }
+            (badge(Tone::Failed, "unavailable")) (error) " " a.button href=(view.url) { "Try again" }
         }
     }
 }

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 
 use super::cell::Cell;
 use super::parts::{badge, post_form};
+use super::tone::Tone;
 use super::{Page, View};
 use crate::auth::{Role, User};
 use crate::planned::{ScheduleError, ScheduledWork};
@@ -44,7 +45,7 @@ fn cells(user: &User, work: &ScheduledWork) -> Vec<Cell> {
         button name="do" value="end" { @if has_begun { "End now" } @else { "Cancel" } }
     };
     vec![
-        Cell::text(html! { @if has_begun { (badge("warning", "in progress")) } (work.objects_text()) }),
+        Cell::text(html! { @if has_begun { (badge(Tone::Warning, "in progress")) } (work.objects_text()) }),
         Cell::time(work.from),
         Cell::time(work.until),
         Cell::unbroken(&work.by),
@@ -93,7 +94,7 @@ pub(crate) fn in_progress(view: &View<'_>) -> Markup {
         ul.card.alerts #planned aria-label="Planned work" {
             @for work in view.schedule.not_ended(now).filter(|work| work.from <= now) {
                 li {
-                    (badge("plain", "planned"))
+                    (badge(Tone::Plain, "planned"))
                     a href=(PATH) { "No notifications" } " for " (work.objects_text())
                     " until " (format_time(work.until)) ": " (work.description())
                 }

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 
 use super::cell::Cell;
 use super::parts::{DASH, badge, selector_links};
+use super::tone::Tone;
 use super::{Page, View};
 use crate::activity::ActorKind;
 use crate::metrics::ObjectKind;
@@ -146,27 +147,27 @@ fn gaps(summary: &Summary, target_count: usize) -> Markup {
     html! {
         @if summary.is_estimated {
             p {
-                (badge("warning", "estimated"))
+                (badge(Tone::Warning, "estimated"))
                 "Before version 2.17, Lustre does not report the usage of projects on ZFS. The table \
                  therefore shows the quota granted to each project that has a limit. This amount includes \
                  quota that the targets have reserved for future writes."
             }
         } @else if summary.targets.len() < target_count {
             p {
-                (badge("warning", "partial")) "Only " (summary.targets.len()) " of " (target_count)
+                (badge(Tone::Warning, "partial")) "Only " (summary.targets.len()) " of " (target_count)
                 " targets report their usage."
             }
         }
         @if summary.is_truncated {
             p {
-                (badge("warning", "partial"))
+                (badge(Tone::Warning, "partial"))
                 "A server has more user, group or project ids than its observer can report. The observer \
                  omits the ids that use the least space."
             }
         }
         @if !summary.are_limits_known {
             p {
-                (badge("warning", "limits unknown"))
+                (badge(Tone::Warning, "limits unknown"))
                 "There is no current data from the quota master on MDT0000."
             }
         }
@@ -184,13 +185,15 @@ fn worst_state(account: &Account, now: u64) -> (QuotaState, &'static str) {
 /// `resource` is `space` or `file`.
 fn state_badge(state: QuotaState, resource: &str) -> Markup {
     match state {
-        QuotaState::Unlimited => badge("plain", "no limit"),
-        QuotaState::WithinLimits => badge("ok", "within limits"),
+        QuotaState::Unlimited => badge(Tone::Plain, "no limit"),
+        QuotaState::WithinLimits => badge(Tone::Ok, "within limits"),
         QuotaState::OverSoftLimit { grace_seconds_left } => html! {
-            (badge("warning", format!("over soft {resource} limit")))
+            (badge(Tone::Warning, format!("over soft {resource} limit")))
             @if let Some(seconds) = grace_seconds_left { small.name { "grace ends in " (span(seconds)) } }
         },
-        QuotaState::GraceExpired => badge("critical", format!("over soft {resource} limit, grace expired")),
-        QuotaState::AtHardLimit => badge("critical", format!("hard {resource} limit reached")),
+        QuotaState::GraceExpired => {
+            badge(Tone::Warning, format!("over soft {resource} limit, grace expired"))
+        }
+        QuotaState::AtHardLimit => badge(Tone::Warning, format!("hard {resource} limit reached")),
     }
 }

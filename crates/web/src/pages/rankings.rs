@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use super::View;
 use super::cell::Cell;
 use super::parts::{badge, link, list, selector_links};
+use super::tone::Tone;
 use crate::activity::history::{MINUTE, RETENTION_SECONDS};
 use crate::activity::ranking::{Ranking, Rates, Selection};
 use crate::activity::scope::{ActivityScope, PastRankings};
@@ -135,7 +136,7 @@ impl View<'_> {
             }
             @if period == RatePeriod::Current && !missing.is_empty() {
                 p {
-                    (badge("warning", "partial"))
+                    (badge(Tone::Warning, "partial"))
                     "No current data from " (list(missing.iter().map(|name| link("/server", name)))) "."
                 }
             }

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 
 use super::cell::Cell;
 use super::parts::{badge, fact, link, list, or_dash, stale_warning};
+use super::tone::Tone;
 use super::{Page, View, target};
 use crate::natural_order::NaturalKey;
 use crate::site::health::burst::{Burst, WINDOW_SECONDS};
@@ -32,9 +33,9 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
         (view.alerts_about(|alert| alert.subject == name))
         (stale_warning(&server.connection))
         dl.card {
-            (fact("State", state(server)))
+            (fact("State", state(view, name, server)))
             (fact("Lustre", or_dash(server.host.version.as_ref())))
-            (fact("LNet", interfaces(server)))
+            (fact("LNet", interfaces(view, name, server)))
             (fact("See also", html! { a href=(Url::new("/logs").with("server", name)) { "logs" } }))
         }
         (view.widgets(name, &["cpu", "memory", "load"]))
@@ -61,14 +62,14 @@ fn probes_table(view: &View<'_>, client: &Server) -> Markup {
     let mut results: Vec<_> = client.probe.targets.iter().collect();
     results.sort_by_key(|result| result.failure.is_none());
     view.table("probes", "Probes", &["Target", "Result", "#Status request", "#Open", "#Write", "#Age"])
-        .render(results, |result| result.target.clone(), |result| probe_cells(result))
+        .render(results, |result| result.target.clone(), |result| probe_cells(view, result))
 }
 
-fn probe_cells(result: &ProbeResult) -> Vec<Cell> {
+fn probe_cells(view: &View<'_>, result: &ProbeResult) -> Vec<Cell> {
     let outcome = match (&result.failure, result.timing) {
-        (Some(failure), _) => html! { (badge("critical", "failed")) (failure.error) },
-        (None, Some(_)) => badge("ok", "ok"),
-        (None, None) => badge("plain", "waiting for data"),
+        (Some(failure), _) => html! { (badge(view.fault_tone(&result.target), "failed")) (failure.error) },
+        (None, Some(_)) => badge(Tone::Ok, "ok"),
+        (None, None) => badge(Tone::Plain, "waiting for data"),
     };
     let request = result.timing.map(|timing| timing.request_seconds * 1e6);
     let open = result.timing.map(|timing| timing.open_seconds * 1e6);
@@ -108,17 +109,17 @@ pub(crate) fn table(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Mark
         .render(
             servers,
             |(name, server)| format!("{name} {}", server.host.version.as_deref().unwrap_or("")),
-            |(name, server)| server_cells(name, server),
+            |(name, server)| server_cells(view, name, server),
         )
 }
 
-fn server_cells(name: &str, server: &Server) -> Vec<Cell> {
+fn server_cells(view: &View<'_>, name: &str, server: &Server) -> Vec<Cell> {
     let target_count = if server.is_fresh(source_name::TARGETS) { Some(server.targets.len()) } else { None };
     vec![
         Cell::header(link("/server", name)),
-        Cell::plain(state(server)),
+        Cell::plain(state(view, name, server)),
         Cell::plain(or_dash(server.host.version.as_ref())),
-        Cell::plain(interfaces(server)),
+        Cell::plain(interfaces(view, name, server)),
         Cell::usage(server.metric("cpu")),
         Cell::usage(server.metric("memory")),
         Cell::optional_count(target_count),
@@ -152,21 +153,23 @@ fn recent_errors(view: &View<'_>, name: &str, server: &Server, interface: &Inter
     view.site.health.lnet_errors.get(&(name.to_owned(), interface.nid.clone())).map(Burst::count)
 }
 
-fn state(server: &Server) -> Markup {
+fn state(view: &View<'_>, name: &str, server: &Server) -> Markup {
     match (&server.connection, &server.host.health) {
-        (ConnectionState::NotPolled, _) => badge("plain", "connecting"),
-        (ConnectionState::Lost(why), _) => html! { (badge("critical", "not responding")) (why) },
-        _ if !server.is_fresh(source_name::HOST) => badge("warning", "no recent data"),
-        (_, None) => badge("plain", "Lustre is not loaded"),
-        (_, Some(health)) => badge(if health.state == "healthy" { "ok" } else { "critical" }, &health.state),
+        (ConnectionState::NotPolled, _) => badge(Tone::Plain, "connecting"),
+        (ConnectionState::Lost(why), _) => html! { (badge(view.fault_tone(name), "not responding")) (why) },
+        _ if !server.is_fresh(source_name::HOST) => badge(Tone::Warning, "no recent data"),
+        (_, None) => badge(Tone::Plain, "Lustre is not loaded"),
+        (_, Some(health)) => {
+            badge(if health.state == "healthy" { Tone::Ok } else { view.fault_tone(name) }, &health.state)
+        }
     }
 }
 
-fn interfaces(server: &Server) -> Markup {
+fn interfaces(view: &View<'_>, name: &str, server: &Server) -> Markup {
     let real = server.network.interfaces.iter().filter(|interface| interface.nid != "0@lo");
     list(real.map(|interface| {
         html! {
-            (interface.nid) @if interface.status != "up" { " " (badge("critical", &interface.status)) }
+            (interface.nid) @if interface.status != "up" { " " (badge(view.fault_tone(name), &interface.status)) }
         }
     }))
 }

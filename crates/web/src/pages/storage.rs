@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::cell::Cell;
 use super::parts::{badge, link, list};
+use super::tone::Tone;
 use super::{Page, View};
 use crate::actions::{self, ActionScope};
 use crate::natural_order::NaturalKey;
@@ -50,7 +51,7 @@ fn worst_first(mut nodes: Vec<Node<'_>>) -> Vec<Node<'_>> {
 
 fn text(node: &Node<'_>) -> String {
     let one = node.component();
-    let state = state(one).map_or("", |(_, word)| word);
+    let state = one.state.map_or("", label);
     let problem = one.problem.as_deref().unwrap_or("");
     let details = details(one).collect::<Vec<_>>().join(" ");
     [one.title(), &one.id, &one.kind, state, problem, node.server, node.plugin().unwrap_or(""), &details]
@@ -63,7 +64,7 @@ fn row(view: &View<'_>, node: Node<'_>) -> Vec<Cell> {
     vec![
         Cell::header(component.title()),
         Cell::plain(html! {
-            @if let Some((tone, label)) = state(component) { (badge(tone, label)) } @else { "– " }
+            @if let Some(state) = component.state { (badge(tone(view, node, state), label(state))) } @else { "– " }
             (component.problem.as_deref().unwrap_or(""))
         }),
         Cell::plain(&component.kind),
@@ -101,13 +102,20 @@ fn actions(view: &View<'_>, node: Node<'_>) -> Option<Markup> {
     })
 }
 
-/// Returns the badge tone and label for a component's state.
-fn state(component: &Component) -> Option<(&'static str, &'static str)> {
-    Some(match component.state? {
-        ComponentState::Ok => ("ok", "ok"),
-        ComponentState::Degraded => ("warning", "degraded"),
-        ComponentState::Failed => ("critical", "failed"),
-    })
+fn tone(view: &View<'_>, node: Node<'_>, state: ComponentState) -> Tone {
+    match state {
+        ComponentState::Ok => Tone::Ok,
+        ComponentState::Degraded => Tone::Warning,
+        ComponentState::Failed => view.fault_tone(node.server),
+    }
+}
+
+fn label(state: ComponentState) -> &'static str {
+    match state {
+        ComponentState::Ok => "ok",
+        ComponentState::Degraded => "degraded",
+        ComponentState::Failed => "failed",
+    }
 }
 
 fn details(component: &Component) -> impl Iterator<Item = String> {

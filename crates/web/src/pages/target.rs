@@ -5,11 +5,14 @@ use maud::{Markup, html};
 
 use super::cell::Cell;
 use super::parts::{badge, fact, link, list, or_dash, post_form, usage_bar};
+use super::tone::Tone;
 use super::{Page, View, storage, target_health};
 use crate::auth::{Role, User};
 use crate::history::FORGOTTEN_RETENTION_DAYS;
 use crate::metrics::ObjectKind;
+use crate::site::Site;
 use crate::site::health::Impairment;
+use crate::site::health::reported::ReportedState;
 use crate::site::target::{MountState, Target};
 use crate::time::{now, span};
 use crate::units::Unit;
@@ -96,7 +99,11 @@ pub(crate) fn forget(view: &View<'_>, user: &User) -> Option<Page> {
 pub(crate) fn table(view: &View<'_>, targets: &[&Target]) -> Markup {
     let mut targets = targets.to_vec();
     targets.sort_by_cached_key(|target| {
-        (target.state == MountState::Mounted, target.recovery().is_none(), findings(view, target).is_empty())
+        (
+            target.state == MountState::Mounted,
+            target.recovery().is_none(),
+            findings(view.site, target).is_empty(),
+        )
     });
     view.table("targets", "Targets", &COLUMNS).render(targets, text, |target| target_cells(view, target))
 }
@@ -182,42 +189,55 @@ fn failover_servers(view: &View<'_>, target: &Target) -> Markup {
     list(view.site.standby(target).into_iter().map(|name| link("/server", name)))
 }
 
-/// Returns the tone and the label of each health finding.
-fn findings(view: &View<'_>, target: &Target) -> Vec<(&'static str, &'static str)> {
-    let health = &view.site.health;
-    let impairment = health.impairment(target.name()).map(|impairment| match impairment {
-        Impairment::Stalled(_) => ("critical", "stalled"),
-        Impairment::Slow(..) => ("warning", "slow"),
+/// Returns the label of each health finding.
+fn findings(site: &Site, target: &Target) -> Vec<&'static str> {
+    let impairment = site.health.impairment(target.name()).map(|impairment| match impairment {
+        Impairment::Stalled(_) => "stalled",
+        Impairment::Slow(..) => "slow",
     });
-    let reported_states = health
-        .reported_states_of(target.name())
-        .map(|state| (if state.is_critical() { "critical" } else { "warning" }, state.label()));
-    let mut findings: Vec<_> = impairment.into_iter().chain(reported_states).collect();
+    let mut findings: Vec<_> =
+        impairment.into_iter().chain(site.reported_states_of(target).map(ReportedState::label)).collect();
     findings.dedup();
     findings
 }
 
+fn mount_label(site: &Site, target: &Target) -> &'static str {
+    match target.state {
+        _ if site.is_stopped_deliberately(target) => "stopped",
+        MountState::Unmounted => "not mounted",
+        MountState::Unknown => "unknown",
+        MountState::Mounted if target.recovery().is_some() => "in recovery",
+        MountState::Mounted => "mounted",
+    }
+}
+
+/// Returns the words of a target's badges, for the API.
+pub(crate) fn state_labels(site: &Site, target: &Target) -> Vec<String> {
+    [mount_label(site, target)].into_iter().chain(findings(site, target)).map(str::to_owned).collect()
+}
+
 fn state(view: &View<'_>, target: &Target) -> Markup {
     html! {
-        @for (tone, label) in findings(view, target) { (badge(tone, label)) } (mount_state(view, target))
+        @for label in findings(view.site, target) { (badge(view.fault_tone(target.name()), label)) }
+        (mount_state(view, target))
     }
 }
 
 fn mount_state(view: &View<'_>, target: &Target) -> Markup {
-    match (target.state, target.recovery()) {
-        _ if view.site.is_stopped_deliberately(target) => badge("plain", "stopped"),
-        (MountState::Unmounted, _) => badge("critical", "not mounted"),
-        (MountState::Unknown, _) => badge("critical", "unknown"),
-        (MountState::Mounted, None) => badge("ok", "mounted"),
-        (MountState::Mounted, Some(recovery)) => recovery_progress(recovery),
-    }
+    let tone = match (target.state, target.recovery()) {
+        _ if view.site.is_stopped_deliberately(target) => Tone::Plain,
+        (MountState::Unmounted | MountState::Unknown, _) => view.fault_tone(target.name()),
+        (MountState::Mounted, None) => Tone::Ok,
+        (MountState::Mounted, Some(recovery)) => return recovery_progress(recovery),
+    };
+    badge(tone, mount_label(view.site, target))
 }
 
 fn recovery_progress(recovery: &Recovery) -> Markup {
     let reconnected = recovery.connected_clients.or(recovery.completed_clients);
     html! {
         span.name {
-            (badge("warning", recovery.status.to_lowercase().replace('_', " ")))
+            (badge(Tone::Warning, recovery.status.to_lowercase().replace('_', " ")))
             @if let Some((reconnected, total)) = reconnected.zip(recovery.total_clients) {
                 progress value=(reconnected) max=(total) aria-hidden="true" {}
                 " " (reconnected) " of " (total) " clients"

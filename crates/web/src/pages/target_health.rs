@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use super::View;
 use super::cell::Cell;
 use super::parts::{badge, list};
+use super::tone::Tone;
 use crate::metrics::ObjectKind;
 use crate::site::health::TargetHealth;
 use crate::site::health::peers::median;
@@ -53,7 +54,7 @@ impl Row {
     }
 
     fn cells(&self) -> Vec<Cell> {
-        let title = html! { (self.title) @if self.is_slow { " " (badge("warning", "slow")) } };
+        let title = html! { (self.title) @if self.is_slow { " " (badge(Tone::Warning, "slow")) } };
         let values = [self.own, self.peers, self.usual, self.threshold];
         let mut cells = vec![Cell::header(title)];
         cells.extend(values.map(|value| Cell::optional_quantity(self.unit, value)));

@@ -153,12 +153,13 @@ impl Reach {
             // reach.
             Network if alert.targets.is_empty() => Self::AllServers,
             NoFailoverHost => Self::Redundancy,
+            NoNewFiles => Self::Targets,
             // If a probe has trouble opening files, its alert lists the MDTs. Opening a file can involve any
             // of the MDTs, but no OST.
             ProbeFailed | ProbeSlow if !alert.targets.contains(&alert.subject) => Self::AnyTarget,
             TargetDown | TargetUnknown | TargetUnreachable | Recovery | TargetStalled | TargetSlow
-            | TargetAvoided | ProbeFailed | ProbeSlow | Network => Self::Targets,
-            ReadBlocked | MgsDown | ServerOverloaded => Self::ServerOrTarget,
+            | TargetAvoided | CoordinatorOff | ProbeFailed | ProbeSlow | Network => Self::Targets,
+            ReadBlocked | MgsDown | ServerOverloaded | RecurringErrors => Self::ServerOrTarget,
             FileSystemSlow | HsmDelayed | PolicyStalled => Self::FileSystem,
             _ => Self::Nothing,
         }

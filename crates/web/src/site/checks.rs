@@ -64,7 +64,14 @@ type NamedServer<'a> = (&'a str, &'a Server);
 
 impl Site {
     pub(crate) fn checks(&self, file_system: &str) -> Vec<Check> {
-        let targets = self.targets.values().map(|target| &**target);
+        self.checks_without(file_system, &BTreeSet::new())
+    }
+
+    /// Checks the file system as if it lacked the hosts and targets with these names.
+    pub(crate) fn checks_without(&self, file_system: &str, left_out: &BTreeSet<&str>) -> Vec<Check> {
+        let is_left_out =
+            |target: &Target| left_out.contains(target.name()) || left_out.contains(&*target.server);
+        let targets = self.targets.values().map(|target| &**target).filter(|target| !is_left_out(target));
         let targets: Vec<_> = targets.filter(|target| target.file_system == file_system).collect();
         let names: BTreeSet<_> = targets.iter().map(|target| &target.server).collect();
         let servers: Vec<NamedServer<'_>> =
@@ -83,7 +90,7 @@ impl Site {
             (CheckKind::Network, unknown_if(gap_in_source(&servers, source_name::NETWORK))),
             (CheckKind::Kernel, kernel_log_state(&servers)),
             (CheckKind::Quotas, unknown_if(gap_in_source(&servers, source_name::USAGE))),
-            (CheckKind::Probe, self.probe_state(file_system, &targets)),
+            (CheckKind::Probe, self.probe_state(file_system, &targets, left_out)),
         ];
         states.into_iter().map(|(kind, state)| Check { kind, state }).collect()
     }
@@ -102,11 +109,11 @@ impl Site {
     }
 
     /// One client that probes all mounted targets is sufficient.
-    fn probe_state(&self, file_system: &str, targets: &[&Target]) -> CheckState {
+    fn probe_state(&self, file_system: &str, targets: &[&Target], left_out: &BTreeSet<&str>) -> CheckState {
         let mut state =
             CheckState::NotSetUp { reason: "no observer on a client runs with --probe".to_owned() };
         for (name, client) in &self.servers {
-            if !client.probed_file_systems.contains(file_system) {
+            if !client.probed_file_systems.contains(file_system) || left_out.contains(name.as_str()) {
                 continue;
             }
             match gap_in_probe((name, client), targets) {

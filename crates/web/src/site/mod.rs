@@ -33,6 +33,7 @@ pub(crate) use server::LostConnection;
 pub use server::Server;
 
 use self::daemon::Daemon;
+use self::health::reported::ReportedState;
 use self::manager::Manager;
 use self::target::{MountState, Target};
 use crate::activity::names::Names;
@@ -180,6 +181,13 @@ impl Site {
     /// Returns the address and latest status of the HSM daemon of a file system.
     pub(crate) fn hsm_of(&self, file_system: &str) -> Option<(&str, &ApiStatus)> {
         self.hsm().find(|(_, status)| status.fsname == file_system)
+    }
+
+    /// Returns the states that Lustre reports for a target. Without HSM, a stopped coordinator is normal.
+    pub(crate) fn reported_states_of(&self, target: &Target) -> impl Iterator<Item = ReportedState> {
+        let has_hsm = self.hsm_of(&target.file_system).is_some();
+        let states = self.health.reported_states_of(target.name());
+        states.filter(move |state| has_hsm || *state != ReportedState::CoordinatorOff)
     }
 
     /// Returns the address and latest status of each HA manager.

@@ -11,7 +11,7 @@ use coordinatool_observer_api::probe::Probe;
 use coordinatool_observer_api::quotas::Quotas;
 use coordinatool_observer_api::report::{ObserverReport, Problems, SourceReport};
 use coordinatool_observer_api::storage::Storage;
-use coordinatool_observer_api::targets::{Pools, Restriction, Targets};
+use coordinatool_observer_api::targets::{Backlog, Pools, Restriction, Targets};
 use coordinatool_observer_api::{disks, source_name};
 use serde_json::from_str;
 use serde_json::value::RawValue;
@@ -57,6 +57,7 @@ pub struct Server {
     pub(crate) disks: Arc<Disks>,
     /// The targets that the MDTs of this server avoid.
     pub(crate) restrictions: Arc<[Restriction]>,
+    pub(crate) backlogs: Arc<[Backlog]>,
     pub(crate) pools: Pools,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) has_mgs: bool,
@@ -304,6 +305,7 @@ impl Server {
         self.targets_read_at = read_at;
         self.has_mgs = reported.has_mgs;
         self.mgs_of = reported.mgs_of;
+        self.backlogs = reported.backlogs.into();
         self.restrictions = reported.restrictions.into();
         self.pools = reported.pools;
     }

@@ -142,17 +142,9 @@ impl<'a> Node<'a> {
     }
 
     /// Returns whether this component is the device or pool of `target`, which must be on the same server.
-    /// `mount.lustre` records a device under its real name or its device mapper name.
     fn is_device_of(&self, target: &Target) -> bool {
-        if self.source != source_name::STORAGE {
-            return false;
-        }
-        let Some(device) = target.facts.device.as_deref() else { return false };
-        let Component { id, kind, name, .. } = self.component();
-        match kind.as_str() {
-            "pool" => device.split('/').next() == name.as_deref(),
-            _ => Some(device) == name.as_deref() || device.strip_prefix("/dev/") == Some(id),
-        }
+        self.source == source_name::STORAGE
+            && target.facts.device.as_deref().is_some_and(|device| self.component().holds(device))
     }
 
     /// Returns whether this component keeps working although `failed`, on which it depends, has failed.

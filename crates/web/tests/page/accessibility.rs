@@ -18,7 +18,7 @@ fn no_page_has_a_serious_accessibility_problem() {
         site.page.wait_for_text("/ha", "oss2 → oss1");
         // The file systems `testfs0` and `home` have four groups each.
         site.page.wait_for_ha_states("groups", "running", 8);
-        site.page.wait_for_text("/data", " id=\"project\"");
+        site.page.wait_for_text("/data", " id=\"age\"");
         let mut check = |path: &str| {
             browser.open(path);
             problems.extend(browser.accessibility_problems());

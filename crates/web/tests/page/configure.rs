@@ -178,7 +178,7 @@ fn a_file_system_is_created_from_empty_disks() {
     assert!(site.mounted().is_empty());
     browser.press(&format!("Resume {id}"));
     browser.press("Confirm");
-    browser.wait_for_element(r#"//*[@id="steps"]//tr[.//b="fs-OST0000"]//*[@class="badge critical"]"#);
+    browser.wait_for_element(r#"//*[@id="steps"]//tr[.//b="fs-OST0000"]//*[@class="badge failed"]"#);
     browser.assert_text("#steps", "fs-OST0000 format, register and keep running failed");
     browser.wait_for_text("#steps", "h1 5");
     browser.press("Log out");

@@ -1,5 +1,12 @@
 //! Tests the Data page with an active policy engine and a standby.
 
+use std::ffi::OsStr;
+use std::fs::FileTimes;
+use std::net::IpAddr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+
 use coordinatool_tls::pki::authority::Request;
 use coordinatool_tls::pki::{Authority, Role};
 use harness::policy::Engine;
@@ -10,6 +17,17 @@ use crate::support::browser::{Browser, Input};
 use crate::support::page::WebUi;
 use crate::support::policy::{api_settings, create_files};
 use crate::support::wait;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Returns the directory with the certificates of the web UI and of the engines at `host`.
+fn issue_certificates(page: &WebUi, host: IpAddr) -> PathBuf {
+    let tls = page.directory.join("ca");
+    let authority = Authority::create(&tls, "test").unwrap();
+    authority.issue(&Request::new("web", Role::Web)).unwrap();
+    authority.issue(&Request { addresses: vec![host], ..Request::new("api", Role::Server) }).unwrap();
+    tls
+}
 
 fn rules(release_above: &str) -> String {
     format!(
@@ -23,11 +41,8 @@ fn rules(release_above: &str) -> String {
 fn rules_are_shown_and_controlled_through_a_takeover() {
     let mut page = WebUi::new();
     let bed = Testbed::start("web-data");
-    let tls = page.directory.join("ca");
-    let authority = Authority::create(&tls, "test").unwrap();
     let host = bed.address().ip();
-    authority.issue(&Request::new("web", Role::Web)).unwrap();
-    authority.issue(&Request { addresses: vec![host], ..Request::new("api", Role::Server) }).unwrap();
+    let tls = issue_certificates(&page, host);
     let [first, second] = [5128, 5129].map(|port| format!("{host}:{port}"));
     let policy = |address, size| api_settings(address, &tls) + &rules(size);
     let _daemon = Daemon::start(&bed, &Settings::new());
@@ -121,11 +136,8 @@ fn check_roles(page: &WebUi, address: &str, engine: &Engine<'_>) {
 fn reports_previews_and_undelete_work_with_the_keyboard_and_hide_paths_from_viewers() {
     let mut page = WebUi::new();
     let bed = Testbed::start("web-data-reports");
-    let tls = page.directory.join("ca");
-    let authority = Authority::create(&tls, "test").unwrap();
     let host = bed.address().ip();
-    authority.issue(&Request::new("web", Role::Web)).unwrap();
-    authority.issue(&Request { addresses: vec![host], ..Request::new("api", Role::Server) }).unwrap();
+    let tls = issue_certificates(&page, host);
     let address = format!("{host}:5128");
 
     let destination = format!("destination 1 {}", bed.directory().join("archive").display());
@@ -147,6 +159,9 @@ fn reports_previews_and_undelete_work_with_the_keyboard_and_hide_paths_from_view
     browser.press("Back");
     browser.press("Largest files");
     browser.assert_text("#files tbody tr", "results/old");
+    browser.press("Back");
+    browser.press("By directory");
+    browser.assert_text("#directories tbody tr", "7 MiB");
     browser.press("Back");
     browser.press("Preview large");
     browser.assert_text("#amounts", "4 MiB");
@@ -173,14 +188,62 @@ fn reports_previews_and_undelete_work_with_the_keyboard_and_hide_paths_from_view
 }
 
 #[test]
+fn the_reader_descends_through_the_usage_and_the_deleted_files() {
+    let mut page = WebUi::new();
+    let bed = Testbed::start("web-data-browse");
+    let host = bed.address().ip();
+    let tls = issue_certificates(&page, host);
+    let address = format!("{host}:5128");
+
+    let directory = bed.mount(0).join("a&b/<i>");
+    std::fs::create_dir_all(&directory).unwrap();
+    for name in [&b"caf\xE8"[..], b"caf\xE9", b"old"] {
+        std::fs::write(directory.join(OsStr::from_bytes(name)), [0; 1024]).unwrap();
+    }
+    let old = std::fs::File::open(directory.join("old")).unwrap();
+    old.set_times(FileTimes::new().set_accessed(UNIX_EPOCH + DAY).set_modified(UNIX_EPOCH + DAY)).unwrap();
+    drop(old);
+    let rule = "rules: [{name: s, action: purge, age: 90d, ignore_ctime: true, notice: 1s, quarantine: 7d}]";
+    let engine = Engine::start(&bed, &(api_settings(&address, &tls) + rule));
+    page.start(&format!("policy: {address}\ncertificate: ca/web.crt"));
+    let export = page.wait_for_all("/data/largest.csv?name=testfs0", &["caf\\xE8", "caf\\xE9"]);
+    assert_contains(&export, &["filename=\"testfs0-largest-"]);
+
+    let browser = Browser::start(&page, Input::Mouse);
+    browser.log_in("admin", "/data");
+    browser.press("By directory");
+    browser.press("a&b/");
+    assert_contains(&browser.text("#directories tbody"), &["<i>", "3 KiB"]);
+    browser.press("Back");
+    browser.assert_text("#next", "will not purge until it is enabled");
+    browser.press("Enable s");
+    browser.assert_text("#consequences", "age: 90d, ignore_ctime: true");
+    browser.fill("typed", "s");
+    browser.press("Confirm");
+    browser.wait_for_text("#rules", "Disable");
+
+    bed.wait("the file is purged", || {
+        engine.run("s");
+        !directory.join("old").exists()
+    });
+    page.wait_for_text("/data/undelete?name=testfs0", "a&amp;b/");
+    for label in ["Undelete…", "a&b/", "<i>/"] {
+        browser.press(label);
+    }
+    assert_eq!(browser.accessibility_problems(), [""; 0]);
+    browser.press("Bring back old");
+    browser.fill("typed", "testfs0");
+    browser.press("Confirm");
+    browser.assert_text("#files", "undeleted");
+    assert!(directory.join("old").exists());
+}
+
+#[test]
 fn a_purge_rule_is_previewed_and_its_quarantine_can_be_undeleted() {
     let mut page = WebUi::new();
     let bed = Testbed::start("web-data-purge");
-    let tls = page.directory.join("ca");
-    let authority = Authority::create(&tls, "test").unwrap();
     let host = bed.address().ip();
-    authority.issue(&Request::new("web", Role::Web)).unwrap();
-    authority.issue(&Request { addresses: vec![host], ..Request::new("api", Role::Server) }).unwrap();
+    let tls = issue_certificates(&page, host);
     let address = format!("{host}:5128");
 
     create_files(&bed);

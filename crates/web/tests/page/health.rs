@@ -59,7 +59,10 @@ fn an_exhausted_pool_quota_is_shown_and_raises_an_alert() {
         ("osd-ldiskfs/project-OST0000/quota_slave/info", "quota enabled:  u"),
     ]);
     page.wait_for_all("/api/v1/site", &["\"quota_exceeded\"", "lfs quota -h -u 1041 --pool flash MOUNT"]);
-    assert_contains(between(&page.get("/quotas"), ">flash<", "</tr>"), &["badge critical", ">20 MiB<"]);
+    assert_contains(
+        between(&page.get("/quotas"), ">flash<", "</tr>"),
+        &["hard space limit reached", ">20 MiB<"],
+    );
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! Checks in a browser that the dashboard names the cause of each demo incident in time, and that one click
 //! shows the evidence. The observers use their default periods. Four incidents are played at once, which also
-//! checks that unrelated incidents stay apart.
+//! checks that unrelated incidents stay apart. `ctool status` and Prometheus must have the same alerts.
 
 use std::time::Instant;
 
 use crate::PLAN;
+use crate::one_verdict::Monitors;
 use crate::support::browser::{Browser, Input};
 use crate::support::incidents::Incident;
 use crate::support::site::{Plan, Site};
@@ -59,6 +60,7 @@ fn the_dashboard_names_the_causes_of_outages() {
 
 /// Plays the incidents and checks each one. Returns a browser that shows the dashboard.
 fn play(site: &Site<'_>, incidents: [Incident; 4]) -> Browser {
+    let monitors = Monitors::start(site);
     let browser = Browser::start(site.page, Input::Mouse);
     browser.log_in("operator", "/");
     browser.wait_for_text("#systems", "scratch healthy");
@@ -90,6 +92,13 @@ fn play(site: &Site<'_>, incidents: [Incident; 4]) -> Browser {
         });
         browser.open("/");
     }
+
+    let alerts = monitors.wait_for_agreement();
+    for incident in incidents {
+        let (_, subject) = incident.fault_and_subject();
+        assert!(alerts.iter().any(|[.., about]| about == subject), "{incident:?}: {alerts:?}");
+    }
+    monitors.wait_for_the_same_lists();
     browser
 }
 

@@ -15,6 +15,7 @@ mod logs;
 mod managers;
 mod navigation;
 mod notifications;
+mod one_verdict;
 #[path = "../../../observer/tests/printed/mod.rs"]
 mod printed;
 mod real_files;

@@ -79,7 +79,7 @@ impl Incident {
     }
 
     /// Returns the kind of fault and the subject of the alert that is the incident's cause.
-    fn fault_and_subject(self) -> (&'static str, &'static str) {
+    pub fn fault_and_subject(self) -> (&'static str, &'static str) {
         match self {
             Self::SlowOst => ("target_slow", "scratch-OST0002"),
             Self::StalledOst => ("target_stalled", "scratch-OST0003"),
@@ -136,7 +136,7 @@ impl Incident {
 }
 
 /// Turns a device mapper device into a logical volume on a RAID 6 whose disk `sdc` has failed.
-fn put_on_degraded_raid(block: &Path, mapped_name: &str) {
+pub fn put_on_degraded_raid(block: &Path, mapped_name: &str) {
     const DISK_SECTORS: u64 = 60 << 31;
     for disk in ["sda", "sdb", "sdc", "sdd"] {
         write(block.join(disk).join("size"), DISK_SECTORS);

@@ -9,6 +9,7 @@ pub mod journal;
 pub mod lustre_files;
 pub mod page;
 pub mod policy;
+pub mod prometheus;
 mod quota_files;
 pub mod site;
 

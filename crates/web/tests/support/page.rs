@@ -57,6 +57,7 @@ impl WebUi {
         let mut command = program("coordinatool-observer");
         command.args(["--listen=127.0.0.1:0", "--period=1", "--root"]).arg(self.directory.path());
         command.arg("--plugins").arg(self.directory.join("plugins"));
+        command.env("PATH", self.path_with_mocks());
         let mut observer = spawn("observer", command, self.directory.path());
         let address = logged(&mut observer, "http://", "/");
         wait("a reading of every source", || {
@@ -66,6 +67,11 @@ impl WebUi {
         (observer, address)
     }
 
+    /// Tests put mock programs into `bin`.
+    fn path_with_mocks(&self) -> String {
+        format!("{}:{}", self.directory.join("bin").display(), std::env::var("PATH").unwrap())
+    }
+
     /// Starts or restarts the web UI with this configuration.
     pub fn start(&mut self, config: &str) {
         self.process.iter_mut().for_each(Process::kill);
@@ -73,11 +79,7 @@ impl WebUi {
         std::fs::write(&path, format!("listen: 127.0.0.1:0\n{config}")).unwrap();
         let mut command = program("coordinatool");
         command.args(["web", "--config"]).arg(path).arg("--state-dir").arg(self.state());
-        // Tests put mock programs into `bin`.
-        command.env(
-            "PATH",
-            format!("{}:{}", self.directory.join("bin").display(), std::env::var("PATH").unwrap()),
-        );
+        command.env("PATH", self.path_with_mocks());
         let process = self.process.insert(spawn("web", command, self.directory.path()));
         self.url = format!("https://{}", logged(process, "https://", "/\n"));
     }

@@ -33,7 +33,7 @@ pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OS
 /// While a server's root directory has this file, its observer does not run.
 const OBSERVER_STOPPED_FILE: &str = "observer-stopped";
 /// A name and a URL for each type of page.
-pub const PAGES: [(&str, &str); 30] = [
+pub const PAGES: [(&str, &str); 31] = [
     ("dashboard", "/"),
     ("file-system", "/fs?name=testfs0"),
     ("heat", "/heat"),
@@ -45,6 +45,7 @@ pub const PAGES: [(&str, &str); 30] = [
     ("storage", "/storage"),
     ("quotas", "/quotas"),
     ("data", "/data"),
+    ("data-owners", "/data?usage=owners"),
     ("data-history", "/data/history?name=testfs0"),
     ("data-largest", "/data/largest?name=testfs0"),
     ("data-preview", "/data/preview?name=testfs0&rule=cold"),

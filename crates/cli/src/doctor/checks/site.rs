@@ -21,7 +21,8 @@ pub(super) fn findings(site: &Result<Option<Site>>, now: SystemTime) -> Vec<Find
         }
     };
 
-    let problems = site.problems(now);
+    // The doctor checks the setup, whatever the web UI has muted.
+    let problems = site.problems(None, now);
     let mut findings = merge_equal_findings(site.instances().filter_map(healthy_instance));
     findings.extend(problems.iter().map(from_problem));
     if problems.iter().all(|problem| problem.service.is_some()) {

@@ -46,9 +46,9 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
         kernel_name(root, path).filter(|name| block_devices.contains_key(name))
     });
     let components: Vec<Component> = block_devices.into_values().chain(zfs).collect();
-    for component in &components {
-        component::measure(component, source_name::STORAGE, metrics);
-    }
+    let mounted = super::targets::mounted_devices(parameters);
+    let holds_target = |one: &Component| one.kind == "pool" || mounted.iter().any(|device| one.holds(device));
+    component::measure(&components, source_name::STORAGE, holds_target, metrics);
 
     let mut facts = json!(Storage { devices, mounts: lustre_mounts(&mounts), pools });
     facts["components"] = json!(components);

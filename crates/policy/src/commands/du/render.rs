@@ -85,7 +85,7 @@ impl Report<'_> {
         }
 
         let Content::Sums { rows, total } = &self.content else { return warnings };
-        if rows.iter().any(|(key, _)| *key == Key::Other) {
+        if self.shown(rows).iter().any(|(key, _)| *key == Key::Other) {
             warnings.push(format!(
                 "the table is limited to {MAX_ROWS} rows; the remaining files are in the row `(other)`"
             ));
@@ -111,6 +111,10 @@ impl Report<'_> {
         sheet.take_text(width)
     }
 
+    fn shown<'r>(&self, rows: &'r [(Key, Totals)]) -> &'r [(Key, Totals)] {
+        if self.options.summarize { &[] } else { rows }
+    }
+
     fn sheet_of_sums(&self, rows: &[(Key, Totals)], total: &Totals) -> Sheet {
         let in_lustre = ("IN LUSTRE", "in_lustre_bytes");
         let without_copy = ("WITHOUT COPY", "without_copy_bytes");
@@ -118,7 +122,7 @@ impl Report<'_> {
         let mut sheet = Sheet::new(&columns, self.options.csv);
 
         let mut names = Names::default();
-        for (key, totals) in rows {
+        for (key, totals) in self.shown(rows) {
             sheet.add_row(cells(key.name(&mut names), totals));
         }
         // CSV has no row with the total, because a spreadsheet that sums the column would count everything
@@ -151,8 +155,11 @@ impl Report<'_> {
         let mut document = match &self.content {
             Content::Sums { rows, total } => {
                 let mut names = Names::default();
-                let rows: Vec<_> =
-                    rows.iter().map(|(key, totals)| JsonRow::new(key, totals, &mut names)).collect();
+                let rows: Vec<_> = self
+                    .shown(rows)
+                    .iter()
+                    .map(|(key, totals)| JsonRow::new(key, totals, &mut names))
+                    .collect();
                 json!({ "rows": rows, "total": JsonTotals::new(total) })
             }
             Content::Largest(files) => {

@@ -19,7 +19,7 @@ use coordinatool_base::api_error::ErrorKind;
 use coordinatool_http::document::{Operation, act, document, read};
 use coordinatool_http::envelope::{self, Problem, no_such_verb, success};
 use coordinatool_http::{body, serve};
-use coordinatool_policy_api::replies::{RulePreview, UndeleteResult};
+use coordinatool_policy_api::replies::{DirectoryListing, DirectoryRequest, RulePreview, UndeleteResult};
 use coordinatool_policy_api::status::Status;
 use coordinatool_policy_api::survey::history::DailyUsage;
 use coordinatool_policy_api::survey::profiles::Profiles;
@@ -56,6 +56,12 @@ const OPERATIONS: &[Operation] = &[
     )
     .returns::<Vec<DailyUsage>>(),
     act("/api/v1/policy/largest", "Get the 100 largest files").returns::<Option<Vec<LargeFile>>>(),
+    act("/api/v1/policy/directories", "Get the usage of the subdirectories of a directory near the root")
+        .takes::<DirectoryRequest>()
+        .returns::<Option<DirectoryListing>>(),
+    act("/api/v1/policy/deleted", "List the deleted files and directories in a directory")
+        .takes::<DirectoryRequest>()
+        .returns::<DirectoryListing>(),
     act("/api/v1/policy/undelete", "Bring deleted files and directories back")
         .takes::<UndeleteRequest>()
         .returns::<UndeleteResult>(),
@@ -99,6 +105,8 @@ fn router(engine: &Arc<Engine>) -> Router {
         .route("/api/v1/policy/profiles", get(reports::profiles))
         .route("/api/v1/policy/history", get(reports::history))
         .route("/api/v1/policy/largest", post(reports::largest))
+        .route("/api/v1/policy/directories", post(reports::directories))
+        .route("/api/v1/policy/deleted", post(reports::deleted))
         .route("/api/v1/policy/undelete", post(undelete::undelete))
         .route("/api/v1/policy/rules/{name}/preview", post(preview::preview))
         .route("/api/v1/policy/pause", post(|operator, body| engine_command(operator, body, Command::Pause)))

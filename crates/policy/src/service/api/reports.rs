@@ -1,5 +1,8 @@
-//! The routes with the results of the surveys.
+//! The routes with the results of the surveys, and the listing of deleted files.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::sync::Arc;
 
 use axum::body::Bytes;
@@ -7,11 +10,15 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
+use coordinatool_cli_common::text::shown;
 use coordinatool_http::body;
 use coordinatool_http::envelope::{Problem, success};
+use coordinatool_policy_api::replies::{DirectoryEntry, DirectoryListing, DirectoryRequest};
 use coordinatool_policy_api::survey::history::DailyUsage;
 use coordinatool_policy_api::survey::profiles::OwnerKind;
 use coordinatool_policy_api::time::Timestamp;
+use coordinatool_policy_core::browse::{self, Listing};
+use coordinatool_policy_core::paths::split;
 use coordinatool_policy_core::ports::{self, Clock, Index};
 use coordinatool_policy_core::survey::history::load_day;
 use coordinatool_policy_core::survey::report::Report;
@@ -39,6 +46,41 @@ pub(super) async fn profiles(State(engine): State<Arc<Engine>>) -> ApiResult {
 pub(super) async fn largest(State(engine): State<Arc<Engine>>, bytes: Bytes) -> ApiResult {
     body::nothing(&bytes)?;
     respond(&engine, |index| Ok(Report::load(index)?.map(|report| report.largest))).await
+}
+
+/// Responds with null if the last survey has no sums for the subdirectories.
+pub(super) async fn directories(State(engine): State<Arc<Engine>>, bytes: Bytes) -> ApiResult {
+    let directory = requested_directory(&bytes)?;
+    respond(&engine, move |index| {
+        let listing = Report::load(index)?.and_then(|report| browse::usage(&report.directories, &directory));
+        Ok(listing.map(|listing| reply(listing, &directory)))
+    })
+    .await
+}
+
+pub(super) async fn deleted(State(engine): State<Arc<Engine>>, bytes: Bytes) -> ApiResult {
+    let directory = requested_directory(&bytes)?;
+    respond(&engine, move |index| Ok(reply(browse::deleted(index, &directory)?, &directory))).await
+}
+
+fn requested_directory(bytes: &Bytes) -> Result<Vec<u8>, Problem> {
+    Ok(body::parse::<DirectoryRequest>(bytes)?.path.trim_matches('/').into())
+}
+
+fn reply(listing: Listing, directory: &[u8]) -> DirectoryListing {
+    let entries = listing.entries.into_iter().map(|(path, entry)| {
+        let name = if path == directory && entry.deleted.is_none() { &[] } else { split(&path).1 };
+        DirectoryEntry {
+            name: shown(Path::new(OsStr::from_bytes(name))),
+            path: String::from_utf8(path).ok(),
+            amount: entry.amount,
+            files_with_copy: entry.files_with_copy,
+            partial: entry.is_partial,
+            can_be_listed: entry.can_be_listed,
+            deleted: entry.deleted,
+        }
+    });
+    DirectoryListing { entries: entries.collect(), cut_off: listing.is_cut_off }
 }
 
 pub(super) async fn history(

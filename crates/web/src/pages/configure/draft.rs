@@ -8,6 +8,7 @@ use super::{Cluster, page_with_tabs, query_time_note};
 use crate::auth::Role;
 use crate::collect::Query;
 use crate::pages::parts::{badge, command, lines};
+use crate::pages::tone::Tone;
 use crate::pages::{Page, View};
 use crate::url::Url;
 
@@ -38,7 +39,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         Ok(html! {
             div.card.stack {
                 @if is_import { (how_to_import(name)) } @else { (how_to_install(cluster, name, &draft)) }
-                @for warning in &draft.warnings { p { (badge("warning", "note")) (warning) } }
+                @for warning in &draft.warnings { p { (badge(Tone::Warning, "note")) (warning) } }
             }
             section.card #draft { h2 { "ha.d/" (name) ".yaml" } (lines(&draft.text)) }
             (query_time_note(view, &query))

@@ -13,6 +13,7 @@ use crate::actions::ActionScope;
 use crate::collect::Query;
 use crate::pages::cell::Cell;
 use crate::pages::parts::{badge, command, fact, link, list, or_dash};
+use crate::pages::tone::Tone;
 use crate::pages::{Page, View};
 use crate::url::Url;
 
@@ -212,27 +213,27 @@ fn is_draft(system: &FileSystemStatus) -> bool {
 
 fn state(system: &FileSystemStatus) -> Markup {
     if system.found {
-        return badge("warning", "not imported");
+        return badge(Tone::Warning, "not imported");
     }
     if is_draft(system) {
-        return badge("plain", "draft");
+        return badge(Tone::Plain, "draft");
     }
     if !system.configured {
-        return badge("warning", "configuration not loaded");
+        return badge(Tone::Warning, "configuration not loaded");
     }
 
     let running = targets_in_states(system, &[Running, Retiring]);
     let in_service = targets_in_states(system, &[Running, Retiring, Stopped, Unknown]);
     let state = if running == in_service {
-        badge("ok", "running")
+        badge(Tone::Ok, "running")
     } else if targets_in_states(system, &[Stopped]) == in_service {
-        badge("plain", "stopped")
+        badge(Tone::Plain, "stopped")
     } else {
-        badge("warning", format!("{running} of {in_service} targets running"))
+        badge(Tone::Warning, format!("{running} of {in_service} targets running"))
     };
 
     let new = targets_in_states(system, &[New]);
-    html! { (state) @if new > 0 { (badge("plain", format!("{new} new"))) } }
+    html! { (state) @if new > 0 { (badge(Tone::Plain, format!("{new} new"))) } }
 }
 
 /// Renders the actions that apply to a file system in its current state. The verbs in `extra_verbs` are added
@@ -310,9 +311,9 @@ fn row(
 /// unmounted target is shown with its home host.
 fn facts(view: &View<'_>, target: &TargetStatus) -> Vec<Cell> {
     let tone = match target.state {
-        TargetState::Running => "ok",
-        TargetState::Retiring | TargetState::Unknown => "warning",
-        TargetState::New | TargetState::Stopped | TargetState::Retired => "plain",
+        TargetState::Running => Tone::Ok,
+        TargetState::Retiring | TargetState::Unknown => Tone::Warning,
+        TargetState::New | TargetState::Stopped | TargetState::Retired => Tone::Plain,
     };
     let is_observed = view.site.targets.contains_key(&target.name);
     let home = target.hosts.first();
@@ -323,7 +324,7 @@ fn facts(view: &View<'_>, target: &TargetStatus) -> Vec<Cell> {
         Cell::plain(badge(tone, target.state.to_string())),
         Cell::unbroken(html! {
             (or_dash(server.map(HostId::as_str)))
-            @if home.is_some() && server != home { " " (badge("warning", "not on home host")) }
+            @if home.is_some() && server != home { " " (badge(Tone::Warning, "not on home host")) }
         }),
         Cell::plain(list(target.hosts.iter().filter(|host| Some(*host) != server).map(HostId::as_str))),
         Cell::unbroken(&target.device),

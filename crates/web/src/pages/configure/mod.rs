@@ -14,6 +14,7 @@ use maud::{Markup, html};
 use super::parts::{badge, query_error, selector_links, stale_warning};
 use super::{Page, View};
 use crate::collect::{Query, QueryError};
+use crate::pages::tone::Tone;
 use crate::time::format_time;
 use crate::url::Url;
 
@@ -110,7 +111,7 @@ fn cluster_choice(view: &View<'_>, chosen: &str) -> Markup {
 fn incomplete_data_warnings(warnings: &[String]) -> Markup {
     html! {
         @if !warnings.is_empty() {
-            ul.card.alerts { @for warning in warnings { li { (badge("warning", "incomplete")) (warning) } } }
+            ul.card.alerts { @for warning in warnings { li { (badge(Tone::Warning, "incomplete")) (warning) } } }
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::collect::Query;
 use crate::natural_order::NaturalKey;
 use crate::pages::cell::Cell;
 use crate::pages::parts::{DASH, badge, fact, get_form, list, or_dash};
+use crate::pages::tone::Tone;
 use crate::pages::{Page, View};
 use crate::time::seconds;
 use crate::url::Url;
@@ -255,13 +256,13 @@ fn changes_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
 
 fn state(parameter: &ParameterStatus, mgs_settings: MgsSettings) -> Markup {
     if mgs_settings == MgsSettings::Unreadable {
-        badge("plain", "unknown")
+        badge(Tone::Plain, "unknown")
     } else if !parameter.differences.is_empty() {
-        badge("warning", "differs")
+        badge(Tone::Warning, "differs")
     } else if parameter.settings.is_empty() {
-        badge("plain", "not set")
+        badge(Tone::Plain, "not set")
     } else {
-        badge("ok", "set")
+        badge(Tone::Ok, "set")
     }
 }
 

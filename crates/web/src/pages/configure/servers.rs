@@ -98,7 +98,7 @@ impl ServerRow<'_> {
         vec![
             Cell::header(link("/server", name)),
             Cell::plain(
-                html! { (ha::host_state(host)) @if let Some(error) = error { div.note { (error) } } },
+                html! { (ha::host_state(view, host)) @if let Some(error) = error { div.note { (error) } } },
             ),
             Cell::plain(list(survey.iter().flat_map(|survey| &survey.nids))),
             Cell::plain(or_dash(survey.and_then(|survey| survey.version.as_ref()))),

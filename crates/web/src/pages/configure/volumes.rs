@@ -8,6 +8,7 @@ use super::{Cluster, draft, incomplete_data_warnings, new_file_system, page_with
 use crate::collect::Query;
 use crate::pages::cell::Cell;
 use crate::pages::parts::{badge, get_form, or_dash};
+use crate::pages::tone::Tone;
 use crate::pages::{Page, View};
 use crate::site::volumes::{self, Volume};
 use crate::url::Url;
@@ -108,11 +109,11 @@ impl VolumeState {
         }
     }
 
-    fn tone(self) -> &'static str {
+    fn tone(self) -> Tone {
         match self {
-            Self::Free => "ok",
-            Self::Target | Self::InUse => "plain",
-            Self::ContainsData | Self::NoSerialNumber | Self::Unsuitable => "warning",
+            Self::Free => Tone::Ok,
+            Self::Target | Self::InUse => Tone::Plain,
+            Self::ContainsData | Self::NoSerialNumber | Self::Unsuitable => Tone::Warning,
         }
     }
 }

@@ -8,6 +8,7 @@ use super::size;
 use crate::pages::View;
 use crate::pages::cell::Cell;
 use crate::pages::parts::{badge, or_dash};
+use crate::pages::tone::Tone;
 use crate::time::span;
 
 pub(crate) fn table(view: &View<'_>, status: &Status) -> Markup {
@@ -28,14 +29,14 @@ pub(crate) fn table(view: &View<'_>, status: &Status) -> Markup {
 
 fn state(catalog: &CatalogStatus) -> Markup {
     if catalog.overdue {
-        badge("warning", "overdue")
+        badge(Tone::Warning, "overdue")
     } else if catalog.error.is_some() {
-        badge("warning", "last attempt failed")
+        badge(Tone::Warning, "last attempt failed")
     } else if catalog.latest.is_some() {
-        badge("ok", "current")
+        badge(Tone::Ok, "current")
     } else if catalog.writing_full {
-        badge("plain", "being written")
+        badge(Tone::Plain, "being written")
     } else {
-        badge("plain", "waiting for the index")
+        badge(Tone::Plain, "waiting for the index")
     }
 }

@@ -1,26 +1,34 @@
-//! The pages that list files: the largest files, and the files that a policy rule would select.
+//! The pages that list files: the largest directories and files, and the files that a policy rule would select.
 
-use coordinatool_policy_api::replies::RulePreview;
+use std::cmp::Reverse;
+use std::io;
+
+use coordinatool_policy_api::replies::{DirectoryListing, RulePreview};
 use coordinatool_policy_api::rule::Mode;
 use coordinatool_policy_api::survey::profiles::OwnerKind;
 use coordinatool_policy_api::survey::totals::LargeFile;
 use maud::{Markup, html};
 
-use super::{back_button, number, share_cell, time};
+use super::{back_button, directories, number, share_cell, time};
 use crate::actions::ActionScope;
 use crate::data_reports::{date, owner_label, path_or_fid};
 use crate::pages::cell::Cell;
 use crate::pages::parts::{badge, message};
+use crate::pages::tone::Tone;
 use crate::pages::{Page, View};
 
-pub(crate) fn largest(view: &View<'_>, files: &[LargeFile]) -> Page {
+pub(crate) fn largest(
+    view: &View<'_>,
+    usage: &io::Result<Option<DirectoryListing>>,
+    files: &[LargeFile],
+) -> Page {
     let name = view.url.get("name");
     let headline = view.site.engine_of(name).and_then(|engine| engine.status.as_ref()?.headline.as_ref());
     let total_bytes = headline.map_or(0, |headline| headline.total.bytes);
     let owner = |file: &LargeFile| owner_label(view.site, OwnerKind::User, file.uid);
 
     let columns = ["Path", "#Size", "Share", "#Allocated", "Owner", "Last access"];
-    let table = view.table("files", "Files", &columns).render(
+    let table = view.table("files", "Files that are among the 100 largest", &columns).render(
         files,
         |file| format!("{} {}", path_or_fid(file), owner(file)),
         |file| {
@@ -39,15 +47,39 @@ pub(crate) fn largest(view: &View<'_>, files: &[LargeFile]) -> Page {
         div.row {
             @if let Some(headline) = headline {
                 p.note { "Counted at " (time(headline.time)) }
-                @if !headline.complete { (badge("warning", "incomplete")) }
+                @if !headline.complete { (badge(Tone::Warning, "incomplete")) }
             }
             div.end {
                 a.button href=(view.url.at("/data/largest.csv")) { "Export as CSV" } " " (back_button(view))
             }
         }
+        (directories::trail(view))
+        @match usage {
+            Ok(Some(listing)) => (largest_directories(view, listing)),
+            Ok(None) => p.card { "The policy engine has no sums for this level. Run " code { "ctool du DIRECTORY" } },
+            Err(error) => p.card { "The policy engine cannot list the directories: " (error) },
+        }
         (table)
     };
-    Page::new(format!("Largest files of {name}"), content)
+    Page::new(format!("Largest directories and files of {name}"), content)
+}
+
+fn largest_directories(view: &View<'_>, listing: &DirectoryListing) -> Markup {
+    let mut entries: Vec<_> = listing.entries.iter().collect();
+    entries.sort_by_key(|entry| Reverse(entry.amount.bytes));
+    let total_bytes = entries.iter().fold(0, |sum: u64, entry| sum.saturating_add(entry.amount.bytes));
+
+    let table = view.table("directories", "Directories", &["Directory", "#Files", "#Size", "Share"]);
+    let table = table.with_short_pages().render(
+        entries,
+        |entry| entry.name.clone(),
+        |entry| {
+            let mut cells = directories::first_cells(view, entry);
+            cells.push(share_cell(entry.amount.bytes, total_bytes));
+            cells
+        },
+    );
+    html! { (table) (directories::cut_off_note(listing, "ctool du DIRECTORY")) }
 }
 
 pub(super) fn path_cell(path: &str) -> Cell {
@@ -93,7 +125,7 @@ fn amounts(preview: &RulePreview) -> Markup {
             }
             @if !preview.notes.is_empty() { ul { @for note in &preview.notes { li { (message(note)) } } } }
             @if !preview.complete {
-                p { (badge("warning", "incomplete")) "The index may be incomplete or outdated." }
+                p { (badge(Tone::Warning, "incomplete")) "The index may be incomplete or outdated." }
             }
         }
     }

@@ -7,11 +7,12 @@ use super::{count, size, time};
 use crate::pages::View;
 use crate::pages::cell::Cell;
 use crate::pages::parts::{badge, fact, or_dash};
+use crate::pages::tone::Tone;
 use crate::site::ConnectionState;
 use crate::site::policy::Engine;
 
 pub(crate) fn summary(status: &Status, index: &IndexStatus) -> Markup {
-    let state = if index.complete { badge("ok", "complete") } else { badge("warning", "incomplete") };
+    let state = if index.complete { badge(Tone::Ok, "complete") } else { badge(Tone::Warning, "incomplete") };
     let scan_end = index.completed_scan.as_ref().and_then(|scan| scan.ended);
     html! {
         dl.card #index {
@@ -38,8 +39,8 @@ pub(crate) fn changelogs(view: &View<'_>, status: &Status) -> Markup {
             |log| {
                 let user = html! {
                     (log.user) " "
-                    @if log.user_lost { (badge("critical", "lost")) }
-                    @else if log.gap.is_some() { (badge("warning", "gap")) }
+                    @if log.user_lost { (badge(view.fault_tone(&status.engine.fsname), "lost")) }
+                    @else if log.gap.is_some() { (badge(Tone::Warning, "gap")) }
                 };
                 vec![
                     Cell::header(status.engine.mdt_name(log.mdt)),
@@ -59,19 +60,21 @@ pub(crate) fn engines(view: &View<'_>, group: &str) -> Markup {
         |engine| {
             vec![
                 Cell::header(&engine.address),
-                Cell::plain(role(engine)),
+                Cell::plain(role(view, engine)),
                 Cell::plain(or_dash(engine.status.as_ref().map(|status| &status.engine.version))),
             ]
         },
     )
 }
 
-fn role(engine: &Engine) -> Markup {
+fn role(view: &View<'_>, engine: &Engine) -> Markup {
     match (&engine.connection, &engine.status) {
-        (ConnectionState::Lost(_), _) => badge("critical", "not responding"),
-        (_, None) => badge("plain", "waiting for data"),
-        _ if engine.is_active() => badge("ok", "active"),
-        (_, Some(status)) if status.engine.standby.is_some() => badge("plain", "standby"),
-        _ => badge("warning", "inactive"),
+        (ConnectionState::Lost(_), _) => {
+            badge(view.fault_tone(engine.fsname().unwrap_or(&engine.group)), "not responding")
+        }
+        (_, None) => badge(Tone::Plain, "waiting for data"),
+        _ if engine.is_active() => badge(Tone::Ok, "active"),
+        (_, Some(status)) if status.engine.standby.is_some() => badge(Tone::Plain, "standby"),
+        _ => badge(Tone::Warning, "inactive"),
     }
 }

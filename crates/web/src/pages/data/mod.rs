@@ -2,9 +2,11 @@
 //! the usage.
 
 mod catalogs;
+mod directories;
 pub(crate) mod files;
 pub(crate) mod history;
 mod index;
+mod overview;
 mod rules;
 pub(crate) mod undelete;
 mod usage;
@@ -23,6 +25,7 @@ use super::{Page, View};
 use crate::actions::ActionScope;
 use crate::auth::Role;
 use crate::data_reports::ROLE_FOR_PATHS;
+use crate::pages::tone::Tone;
 use crate::site::policy::Engine;
 use crate::time::{format_time, span};
 use crate::units::{Unit, bytes};
@@ -45,7 +48,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         (alerts)
         div.row {
             (selector_links(view.url, "name", name, names.iter().map(|name| (*name, *name))))
-            @if status.paused { (badge("warning", "all rules are paused")) }
+            @if status.paused { (badge(Tone::Warning, "all rules are paused")) }
             @if engine.is_active() {
                 div.end {
                     (report_buttons(view, name))
@@ -95,10 +98,7 @@ fn no_engine_note() -> Markup {
 fn sections_from_index(view: &View<'_>, engine: &Engine, status: &Status) -> Markup {
     let Some(index) = &status.index else { return Markup::default() };
     html! {
-        @match &status.headline {
-            Some(headline) => (numbers(headline)),
-            None => p.card { "The policy engine has not counted the files yet." },
-        }
+        (overview::cards(view, status, engine.usage.as_deref()))
         (rules::tables(view, engine))
         @if let Some(usage) = &engine.usage { (usage::tables(view, &status.engine.fsname, usage)) }
         (index::summary(status, index))
@@ -121,31 +121,9 @@ pub(crate) fn unarchived_summary(view: &View<'_>, name: &str) -> Option<Markup> 
     Some(html! {
         a href=(Url::of("/data", name)) { (size(headline.unarchived.amount.bytes)) }
         (oldest(headline, headline.unarchived)) " "
-        @if !engine.is_active() { (badge("warning", "outdated")) }
-        @else if !headline.complete { (badge("warning", "incomplete")) }
+        @if !engine.is_active() { (badge(Tone::Warning, "outdated")) }
+        @else if !headline.complete { (badge(Tone::Warning, "incomplete")) }
     })
-}
-
-fn numbers(headline: &Headline) -> Markup {
-    let Headline { unarchived, covered, .. } = *headline;
-    html! {
-        section.card #headline {
-            dl.numbers {
-                (number("Without a current copy", unarchived.amount, oldest(headline, unarchived)))
-                (number("Of that, covered by an archive rule", covered.amount, oldest(headline, covered)))
-                (number("All files", headline.total, Markup::default()))
-                (number("Deleted, with a copy", headline.deleted_with_copy, Markup::default()))
-                div.end { dt { "Counted at" } dd { div.note { (time(headline.time)) } } }
-            }
-            @if !headline.complete {
-                p {
-                    (badge("warning", "incomplete"))
-                    "These numbers and the usage tables come from an index that may be incomplete or \
-                     outdated."
-                }
-            }
-        }
-    }
 }
 
 fn number(title: &str, amount: Amount, detail: Markup) -> Markup {

@@ -13,6 +13,7 @@ use crate::data_reports::ROLE_FOR_PATHS;
 use crate::pages::View;
 use crate::pages::cell::Cell;
 use crate::pages::parts::{DASH, badge, or_dash};
+use crate::pages::tone::Tone;
 use crate::site::policy::Engine;
 use crate::units::Unit;
 use crate::url::Url;
@@ -32,11 +33,12 @@ fn rules(view: &View<'_>, engine: &Engine, status: &Status) -> Markup {
 
 fn rule_cells(view: &View<'_>, engine: &Engine, status: &Status, rule: &RuleStatus) -> Vec<Cell> {
     let (mode, verbs): (_, &[&str]) = match rule.mode {
-        Mode::Active => (badge("ok", "active"), &["run", "pause"]),
-        Mode::DryRun => (badge("warning", "dry run"), &["run", "pause", "enable"]),
+        Mode::Active if rule.destructive => (badge(Tone::Ok, "active"), &["run", "pause", "disable"]),
+        Mode::Active => (badge(Tone::Ok, "active"), &["run", "pause"]),
+        Mode::DryRun => (badge(Tone::Warning, "dry run"), &["run", "pause", "enable"]),
         // While all rules are paused, resuming one of them would have no effect.
-        Mode::Paused if status.paused => (badge("warning", "paused"), &[]),
-        Mode::Paused => (badge("warning", "paused"), &["resume"]),
+        Mode::Paused if status.paused => (badge(Tone::Warning, "paused"), &[]),
+        Mode::Paused => (badge(Tone::Warning, "paused"), &["resume"]),
     };
 
     vec![
@@ -70,7 +72,7 @@ fn next_run(rule: &RuleStatus) -> Cell {
     if rule.mode == Mode::Paused {
         Cell::plain(DASH)
     } else if let Some(reason) = &rule.state.blocked {
-        Cell::plain(html! { (badge("warning", "waiting")) div.note { (reason) } })
+        Cell::plain(html! { (badge(Tone::Warning, "waiting")) div.note { (reason) } })
     } else if let Some(run) = &rule.state.current {
         Cell::plain(html! {
             (result(run)) span.name { (count(run.done.files)) " of " (files(run.selected.files)) }
@@ -119,7 +121,7 @@ fn amount_cell(amount: Amount) -> Cell {
     Cell::number(Some(amount.files as f64), amount_text(amount))
 }
 
-fn amount_text(amount: Amount) -> String {
+pub(super) fn amount_text(amount: Amount) -> String {
     format!("{}, {}", files(amount.files), size(amount.bytes))
 }
 
@@ -129,11 +131,11 @@ fn result_text(run: &RunReport) -> String {
 
 fn result(run: &RunReport) -> Markup {
     let tone = match run.end {
-        Some(RunEnd::TooManyErrors | RunEnd::SpaceNotFreed) => "critical",
-        Some(RunEnd::OutOfCandidates | RunEnd::ClockJump) => "warning",
-        _ if run.failed > 0 => "warning",
-        Some(RunEnd::Completed | RunEnd::BelowWatermark) => "ok",
-        _ => "plain",
+        Some(RunEnd::TooManyErrors | RunEnd::SpaceNotFreed) => Tone::Failed,
+        Some(RunEnd::OutOfCandidates | RunEnd::ClockJump) => Tone::Warning,
+        _ if run.failed > 0 => Tone::Warning,
+        Some(RunEnd::Completed | RunEnd::BelowWatermark) => Tone::Ok,
+        _ => Tone::Plain,
     };
     badge(tone, result_text(run))
 }

@@ -1,19 +1,24 @@
 //! The pages before and after the action `undelete`.
 
-use coordinatool_policy_api::replies::UndeleteResult;
-use maud::html;
+use std::cmp::Reverse;
+use std::io;
 
-use super::back_button;
+use coordinatool_policy_api::replies::{DirectoryListing, UndeleteResult};
+use maud::{Markup, html};
+
 use super::files::path_cell;
+use super::{back_button, directories, unix_time};
 use crate::actions::{self, Action, ActionScope};
 use crate::pages::cell::Cell;
-use crate::pages::parts::get_form;
+use crate::pages::parts::{DASH, get_form};
 use crate::pages::{Page, View};
 use crate::undelete::{summary, unlisted_note};
+use crate::units::Unit;
 
-pub(crate) fn form(view: &View<'_>) -> Option<Page> {
+pub(crate) fn form(view: &View<'_>, deleted: &io::Result<DirectoryListing>) -> Option<Page> {
     let name = view.url.get("name");
-    let action = actions::url(&view.site.engine_of(name)?.address, ActionScope::Deleted, "", "undelete");
+    let engine_address = &view.site.engine_of(name)?.address;
+    let action = actions::url(engine_address, ActionScope::Deleted, "", "undelete");
     let fields = html! {
         label { "Path " input name="name" size="40" autocapitalize="none" required; }
         button.primary { "Dry run" } " " (back_button(view))
@@ -22,13 +27,46 @@ pub(crate) fn form(view: &View<'_>) -> Option<Page> {
     let content = html! {
         div.card.stack {
             p {
-                "Enter the former path of a file or directory, or a directory from which files were deleted. "
-                "The path is relative to the root of the file system. A dry run shows what would come back."
+                "Choose from the list, or enter the former path of a file or directory, relative to the root of "
+                "the file system. A dry run shows what would come back."
             }
             (get_form(&action, fields))
         }
+        (directories::trail(view))
+        @match deleted {
+            Ok(listing) => (deleted_files(view, engine_address, listing)),
+            Err(error) => p.card { "The policy engine cannot list the deleted files: " (error) },
+        }
     };
     Some(Page::new(format!("Undelete files in {name}"), content))
+}
+
+fn deleted_files(view: &View<'_>, engine_address: &str, listing: &DirectoryListing) -> Markup {
+    let mut entries: Vec<_> = listing.entries.iter().collect();
+    entries.sort_by_key(|entry| Reverse(entry.deleted));
+
+    let columns = ["Name", "#Files", "#Size", "#With a copy", "Deleted", ""];
+    let table = view.table("deleted", "Deleted and purged files", &columns).render(
+        entries,
+        |entry| entry.name.clone(),
+        |entry| {
+            let mut cells = directories::first_cells(view, entry);
+            cells.push(Cell::quantity(Unit::Count, entry.files_with_copy as f32));
+            cells.push(entry.deleted.map_or_else(|| Cell::plain(DASH), |at| Cell::time(unix_time(at))));
+            cells.push(Cell::actions(html! {
+                @if let Some(path) = &entry.path {
+                    @let url = actions::url(engine_address, ActionScope::Deleted, path, "undelete");
+                    a.button href=(url) aria-label={ "Bring back " (entry.name) } { "Bring back" }
+                }
+            }));
+            cells
+        },
+    );
+    html! {
+        (table)
+        p.note { "A file without a copy in the archive comes back only from a purge rule's quarantine, or if it was empty." }
+        (directories::cut_off_note(listing, "ctool find --deleted --long DIRECTORY"))
+    }
 }
 
 /// Renders the result of an undelete. The table has no search and no pagination, because reloading the page

@@ -10,6 +10,7 @@ use super::share_cell;
 use crate::data_reports::owner_label;
 use crate::pages::View;
 use crate::pages::cell::Cell;
+use crate::pages::parts::selector_links;
 use crate::units::Unit;
 use crate::url::Url;
 
@@ -36,14 +37,21 @@ pub(crate) fn tables(view: &View<'_>, fsname: &str, usage: &Usage) -> Markup {
     let users = owner_rows(view, fsname, OwnerKind::User, &usage.by_user);
     let groups = owner_rows(view, fsname, OwnerKind::Group, &usage.by_group);
     let projects = owner_rows(view, fsname, OwnerKind::Project, &usage.by_project);
+
+    let selected = view.url.get_or("usage", "files");
+    let choices = [("files", "Usage by kind of file"), ("owners", "Usage by owner")];
     html! {
+        div.row { (selector_links(view.url, "usage", selected, choices.into_iter())) }
         div.grid.wider {
-            (tally_table(view, usage, "age", "Last access", ages))
-            (tally_table(view, usage, "size", "File size", sizes))
-            (tally_table(view, usage, "user", "User", users))
-            (tally_table(view, usage, "group", "Group", groups))
-            (tally_table(view, usage, "project", "Project", projects))
-            (states(view, usage))
+            @if selected == "owners" {
+                (tally_table(view, usage, "user", "User", users))
+                (tally_table(view, usage, "group", "Group", groups))
+                (tally_table(view, usage, "project", "Project", projects))
+            } @else {
+                (tally_table(view, usage, "age", "Last access", ages))
+                (tally_table(view, usage, "size", "File size", sizes))
+                (states(view, usage))
+            }
         }
         p.row {
             span.note { "Export the usage as CSV, with all owners:" }

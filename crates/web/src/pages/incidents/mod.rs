@@ -11,6 +11,7 @@ use super::{Page, View};
 use crate::alerts::{Alert, Fault, severity_name};
 use crate::auth::{Role, User};
 use crate::incidents::{Incident, IncidentId, IncidentRecord};
+use crate::pages::tone::Tone;
 use crate::time::{format_time, now, span, time_of_day};
 
 const MAX_INCIDENTS_ON_DASHBOARD: usize = 4;
@@ -77,7 +78,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
                 p.row { (acknowledge_button(view, incident)) }
             } @else {
                 p {
-                    @if record.ended.is_some() { (badge("ok", format!("ended after {}", duration(record)))) }
+                    @if record.ended.is_some() { (badge(Tone::Ok, format!("ended after {}", duration(record)))) }
                     (past_cause(record))
                 }
             }
@@ -127,8 +128,8 @@ pub(crate) fn form(view: &View<'_>, user: &User) -> Option<Page> {
 fn summary(view: &View<'_>, incident: &Incident) -> Markup {
     let Incident { record, alerts } = incident;
     let severity = severity_name(alerts.severity());
-    let tone = if alerts.is_muted() { "plain" } else { severity };
-    let state = if alerts.is_planned() { badge("plain", "planned") } else { badge(tone, severity) };
+    let tone = if alerts.is_muted() { Tone::Plain } else { Tone::of_alert(alerts.severity()) };
+    let state = if alerts.is_planned() { badge(Tone::Plain, "planned") } else { badge(tone, severity) };
     // The alert text for a server outage already describes the effects, so do not list them. For a planned
     // outage, list them, because the text does not say what has gone wrong.
     let max_effects = if alerts.cause.kind == Fault::ServerDown && !alerts.cause.is_planned() {
@@ -176,7 +177,7 @@ fn acknowledge_button(view: &View<'_>, incident: &Incident) -> Markup {
 
 fn past_cause(record: &IncidentRecord) -> Markup {
     html! {
-        (badge("plain", severity_name(record.severity)))
+        (badge(Tone::Plain, severity_name(record.severity)))
         a href=(record.cause.page) { (record.cause.subject) } ": "
         (alert_text(record.cause.subsystem, &record.cause.text))
     }

@@ -50,6 +50,7 @@ pub struct Health {
     /// The states that Lustre itself reports, such as read-only, by target name. A target without such a
     /// state has no entry.
     pub(crate) reported_states: BTreeMap<String, ReportedStates>,
+    lasting_states: reported::LastingStates,
     /// By server name and NID.
     pub(crate) lnet_errors: BTreeMap<(String, String), Burst>,
     pub(crate) packet_loss: packet_loss::LossChecks,
@@ -64,6 +65,7 @@ impl Health {
     /// Checks the readings that are new since the last call.
     pub fn assess(&mut self, servers: &Servers, now: u64) {
         self.reported_states = reported::find(servers, now);
+        self.lasting_states.smooth(&mut self.reported_states, now);
         peers::update_pools(&mut self.pools, servers);
 
         for (group, members) in peers::groups(readings(servers), &self.pools) {
@@ -110,7 +112,8 @@ impl Health {
         Some(self.targets.get(target)?.impairment()?.1)
     }
 
-    pub(crate) fn reported_states_of(&self, target: &str) -> impl Iterator<Item = ReportedState> {
+    /// [`Site::reported_states_of`](super::Site::reported_states_of) leaves out those that do not matter at this site.
+    pub(super) fn reported_states_of(&self, target: &str) -> impl Iterator<Item = ReportedState> {
         self.reported_states
             .get(target)
             .into_iter()

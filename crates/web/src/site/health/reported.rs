@@ -6,7 +6,9 @@ use coordinatool_observer_api::source_name;
 use coordinatool_observer_api::targets::RestrictionReason;
 
 use super::Servers;
+use super::episode::Episode;
 use crate::site::Server;
+use crate::site::interval::Period;
 
 /// A state stays valid for this time after it was read, so that a failed poll does not clear its alert.
 const MAX_AGE_SECONDS: u64 = 120;
@@ -27,6 +29,12 @@ pub(crate) enum ReportedState {
     NoPrecreate,
     /// An MDT avoids the OST because it has no free space or inodes.
     NoSpace,
+    /// The OST rejects the requests of an MDT for new objects.
+    CreateFails,
+    /// An MDT has very many changes that it has not sent to the OST.
+    DestroyBacklog,
+    /// The HSM coordinator of an MDT sends no requests.
+    CoordinatorOff,
 }
 
 impl ReportedState {
@@ -36,13 +44,49 @@ impl ReportedState {
             Self::Unhealthy => "reported unhealthy",
             Self::Deactivated => "deactivated",
             Self::Degraded => "degraded",
-            Self::NoCreate | Self::NoPrecreate => "no new objects",
+            Self::NoCreate | Self::NoPrecreate | Self::CreateFails => "no new objects",
+            Self::DestroyBacklog => "deletions pending",
+            Self::CoordinatorOff => "HSM off",
             Self::NoSpace => "full, no new objects",
         }
     }
 
-    pub(crate) fn is_critical(self) -> bool {
-        matches!(self, Self::DiskReadOnly | Self::Unhealthy | Self::NoSpace)
+    pub(crate) fn prevents_new_objects(self) -> bool {
+        !matches!(self, Self::Unhealthy | Self::Degraded | Self::DestroyBacklog | Self::CoordinatorOff)
+    }
+
+    /// These states are normal for a moment after a mount. And each reply to `statfs` clears the error of a failed
+    /// creation until the next attempt (`osp_pre_update_msfs`, lustre/osp/osp_precreate.c).
+    fn must_last(self) -> bool {
+        matches!(self, Self::CreateFails | Self::CoordinatorOff)
+    }
+}
+
+/// The recent history of the states that count only if they last, by target name.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LastingStates(BTreeMap<(String, ReportedState), (Episode, Vec<String>)>);
+
+impl LastingStates {
+    /// Takes the states out of `current` that have not lasted yet, and adds those that have only just ended.
+    pub(super) fn smooth(&mut self, current: &mut BTreeMap<String, ReportedStates>, now: u64) {
+        let mut seen = BTreeMap::new();
+        for (target, states) in current.iter_mut() {
+            for state in Vec::from_iter(states.keys().copied().filter(|state| state.must_last())) {
+                seen.extend(states.remove(&state).map(|servers| ((target.clone(), state), servers)));
+            }
+        }
+        current.retain(|_, states| !states.is_empty());
+
+        for (key, servers) in &seen {
+            self.0.entry(key.clone()).or_default().1.clone_from(servers);
+        }
+        self.0.retain(|key, (episode, servers)| {
+            episode.observe(Period { from: now, to: now }, seen.contains_key(key));
+            if episode.confirmed().is_some() {
+                current.entry(key.0.clone()).or_default().insert(key.1, servers.clone());
+            }
+            *episode != Episode::Healthy
+        });
     }
 }
 
@@ -85,10 +129,14 @@ fn reported_by(server: &Server, now: u64) -> Vec<(&str, ReportedState)> {
             RestrictionReason::Deactivated => ReportedState::Deactivated,
             RestrictionReason::NoCreate => ReportedState::NoPrecreate,
             RestrictionReason::NoSpace => ReportedState::NoSpace,
+            RestrictionReason::CreateFails => ReportedState::CreateFails,
             RestrictionReason::Unknown => continue,
         };
         found.push((&restriction.target, state));
     }
+    found.extend(
+        server.backlogs.iter().map(|backlog| (backlog.target.as_str(), ReportedState::DestroyBacklog)),
+    );
 
     // The server's own targets report their flags.
     for target in server.targets.values() {
@@ -102,6 +150,11 @@ fn reported_by(server: &Server, now: u64) -> Vec<(&str, ReportedState)> {
             if flag == Some(true) {
                 found.push((target.name(), state));
             }
+        }
+        if target.recovery().is_none()
+            && target.facts.hsm_control.as_ref().is_some_and(|state| state != "enabled")
+        {
+            found.push((target.name(), ReportedState::CoordinatorOff));
         }
     }
     found
