@@ -89,8 +89,6 @@ fn start_engine(bed: &Testbed) -> Engine<'_> {
     fs::create_dir_all(&directory).expect("cannot create a directory");
     fs::write(directory.join("summary"), "The summary of run 1\n").expect("cannot write a demo file");
     let engine = Engine::start(bed, POLICY);
-
-    // The retries of the failed requests end at about the same time.
     bed.wait("the policy engine's request has completed", || {
         bed.lustre().ledger().iter().any(|entry| entry.archive_id == 4 && entry.has_ended())
     });
@@ -120,7 +118,10 @@ fn fill_an_archive(bed: &Testbed, daemon: &Daemon<'_>) {
         fs::write(path, "ACGT\n").expect("cannot write a demo file");
     }
     bed.lustre().request(Ask::Archive, &paths, &Request::data("tag=genome"));
-    wait_ended(bed, 3);
+
+    // The MDT learns of a failure before the daemon does. If the mover stopped in between, the daemon would resubmit
+    // that request.
+    bed.wait("the daemon knows of both failures", || daemon.status()["done_archive"] == 3);
     mover.stop();
     bed.wait("the daemon has removed mover2", || daemon.mover_status("mover2").is_none());
 }
