@@ -105,8 +105,8 @@ pub(crate) struct Instance {
 }
 
 #[derive(Deserialize)]
-struct Envelope {
-    response: Value,
+pub(super) struct Envelope<T> {
+    pub response: T,
 }
 
 pub(super) async fn query_all(client: &Client, kind: Kind, endpoints: Vec<Endpoint>) -> Vec<Instance> {
@@ -140,9 +140,9 @@ impl Instance {
         match self.kind {
             Kind::WebUi => Ok(State::Running),
             Kind::Observer => Ok(self.read_observer(serde_json::from_slice(body)?)),
-            Kind::PolicyEngine => self.read_engine(serde_json::from_slice::<Envelope>(body)?.response),
+            Kind::PolicyEngine => self.read_engine(serde_json::from_slice::<Envelope<Value>>(body)?.response),
             Kind::HsmDaemon | Kind::Mover | Kind::HaManager | Kind::Agent => {
-                let status = serde_json::from_slice::<Envelope>(body)?.response;
+                let status = serde_json::from_slice::<Envelope<Value>>(body)?.response;
                 self.version = status["version"].as_str().map(str::to_owned);
                 self.status = Some(status);
                 Ok(State::Active)

@@ -2,12 +2,11 @@
 
 use coordinatool_web_api::{AlertSource, SITE_PATH, SiteReport, Summary};
 use hyper::StatusCode;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::Group;
 use super::client::{Client, Endpoint, FetchError, Response};
-use super::instance::{Instance, Kind, State};
+use super::instance::{Envelope, Instance, Kind, State};
 
 /// What a web UI has told about the site.
 #[derive(Debug)]
@@ -31,11 +30,6 @@ impl WebVerdict {
         outages
             .any(|outage| group.instances.iter().any(|one| one.endpoint.address.to_string() == outage.name))
     }
-}
-
-#[derive(Deserialize)]
-struct Envelope<T> {
-    response: T,
 }
 
 /// Returns the state of each web UI, and the verdict of the first one that has any.

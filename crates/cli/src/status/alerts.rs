@@ -3,12 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_alert::{AlertId, Severity};
+use coordinatool_cli_common::table::{columns, folded};
+use coordinatool_cli_common::text::one_line;
 use coordinatool_web_api::{AlertSource, AlertState, AlertingService, MonitoredService, SiteAlert};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::site::instance::Kind;
 use crate::site::problems::Problem;
+
+/// The column at which the text after a label begins.
+pub(super) const INDENT: usize = 10;
 
 /// An alert in a format that is common to all services. The services themselves report alerts with different
 /// field names and units of time.
@@ -118,6 +123,11 @@ pub(super) fn label(severity: Severity, state: AlertState) -> String {
         Severity::Critical => "CRITICAL".to_owned(),
         Severity::Warning => "WARNING".to_owned(),
     }
+}
+
+/// Renders a line that begins with a [`label`], or with spaces in its place.
+pub(super) fn labeled_line(label: &str, text: &str) -> String {
+    folded(&format!("{label:INDENT$}{}", one_line(text)), INDENT, columns()) + "\n"
 }
 
 /// Returns the alerts in the status of a service.

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 
 use coordinatool_alert::Severity;
 use coordinatool_cli_common::services::DEFAULT_PATH as SERVICES_FILE;
-use coordinatool_cli_common::table::{Table, columns, folded};
+use coordinatool_cli_common::table::{Table, columns};
 use coordinatool_cli_common::text::{lasting, now, one_line, size};
 use coordinatool_web_api::{AlertState, ServerStatus, SiteAlert, SiteReport, Step, TargetStatus};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::alerts::{Alert, label};
+use super::alerts::{Alert, label, labeled_line};
 use crate::options::tree::{OverviewOptions, SiteList};
 use crate::outcome::CommandError;
 use crate::site;
@@ -88,10 +88,6 @@ fn incidents(report: &SiteReport) -> Vec<Incident<'_>> {
 }
 
 fn render_incident(incident: &Incident<'_>) -> String {
-    const INDENT: usize = 10;
-    let line = |label: &str, text: &str| {
-        folded(&format!("{label:INDENT$}{}", one_line(text)), INDENT, columns()) + "\n"
-    };
     let alerts: Vec<_> = incident.alerts.iter().map(|alert| Alert::from(*alert)).collect();
     let Some((cause, effects)) = alerts.split_first() else { return String::new() };
 
@@ -103,9 +99,9 @@ fn render_incident(incident: &Incident<'_>) -> String {
     let began = i64::try_from(incident.began).unwrap_or(0).saturating_mul(NANOSECONDS_PER_SECOND);
     let headline = format!("{} (incident {}{})", cause.text, incident.id, lasting(now(), began));
 
-    let mut text = line(&label(incident.severity, state), &headline);
-    text.extend(effects.iter().map(|effect| line("", &format!("also {}", effect.text))));
-    text.extend(cause.fix.iter().map(|fix| line("", &format!("-> {fix}"))));
+    let mut text = labeled_line(&label(incident.severity, state), &headline);
+    text.extend(effects.iter().map(|effect| labeled_line("", &format!("also {}", effect.text))));
+    text.extend(cause.fix.iter().map(|fix| labeled_line("", &format!("-> {fix}"))));
     text
 }
 

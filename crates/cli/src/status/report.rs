@@ -11,7 +11,7 @@ use coordinatool_web_api::{MonitoredService, SiteAlert, SiteReport};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::alerts::{self, Alert, label};
+use super::alerts::{self, Alert, INDENT, label, labeled_line};
 use crate::nagios::State;
 use crate::output::status::render_status;
 use crate::site::instance::Kind;
@@ -182,23 +182,19 @@ impl Report {
     }
 
     fn render_site(&self) -> String {
-        const INDENT: usize = 10;
         let mut text = String::new();
-        let mut add = |label: &str, line: String| {
-            text += &(folded(&format!("{label:INDENT$}{}", one_line(&line)), INDENT, columns()) + "\n");
-        };
 
         // The section of a service has its own alerts, but not their states in the web UI.
         for alert in self.alerts.iter().filter(|alert| !alert.is_in_section || !alert.state.counts()) {
-            add(&label(alert.level, alert.state), alert.text.clone());
+            text += &labeled_line(&label(alert.level, alert.state), &alert.text);
             if alert.state.counts()
                 && let Some(fix) = &alert.fix
             {
-                add("", format!("-> {fix}"));
+                text += &labeled_line("", &format!("-> {fix}"));
             }
         }
         for reason in &self.unknown {
-            add("UNKNOWN", reason.clone());
+            text += &labeled_line("UNKNOWN", reason);
         }
 
         text += &table::render(&self.services, columns());
