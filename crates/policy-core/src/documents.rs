@@ -90,6 +90,11 @@ impl Cursors {
         mdts.iter().map(|mdt| Ok((*mdt, load(index, &Cursor::key(*mdt))?))).collect::<Result<_>>().map(Self)
     }
 
+    /// Returns whether the readers have stored every record that was written up to `time`.
+    pub fn are_read_beyond(&self, time: Uptime) -> bool {
+        self.0.values().all(|cursor| cursor.verified_until > time)
+    }
+
     /// Returns whether a scan started after the last gap of every changelog.
     pub fn have_no_gap_since_start_of(&self, scan: &Scan) -> bool {
         self.0.iter().all(|(mdt, cursor)| scan.gaps.get(mdt) == Some(&cursor.gap_count))

@@ -47,8 +47,7 @@ impl Freshness {
         }
 
         let (uptime, time) = *self.awaited.get_or_insert((indexer.uptime, now));
-        let has_read_all = cursors.0.values().all(|cursor| cursor.verified_until > uptime);
-        if has_read_all && indexer.changes_applied_until > uptime {
+        if cursors.are_read_beyond(uptime) && indexer.changes_applied_until > uptime {
             self.current_until = Some(time);
             self.awaited = Some((indexer.uptime, now));
         }

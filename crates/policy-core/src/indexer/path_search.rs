@@ -44,7 +44,7 @@ pub(super) struct PathSearch {
 impl PathSearch {
     /// Returns whether every changelog has been read beyond the lookups of the first pass.
     fn is_ready_for_second_pass(&self, cursors: &Cursors) -> bool {
-        cursors.0.values().all(|cursor| cursor.verified_until > self.lookups_ended)
+        cursors.are_read_beyond(self.lookups_ended)
     }
 }
 
@@ -200,6 +200,16 @@ impl Indexer {
         pass: &SecondPass<'_>,
         transaction: &mut Transaction,
     ) -> Result<SearchResult> {
+        // The file may be in this group because of a hard link, and have been deleted after the first pass.
+        // The changelog record of its last unlink may then be unread, and the hard link would pass for its
+        // last name.
+        if let Some(record) = &record
+            && record.evidence == Evidence::Pending
+            && !pass.cursors.are_read_beyond(record.uptime)
+        {
+            return Ok(SearchResult::NeedsNewLookups);
+        }
+
         // The last name that a deleted file has lost becomes the path in the file's own record. Each other
         // lost name may have been a hard link.
         let lost_names = pass.resolver.names.of(fid);

@@ -244,3 +244,28 @@ fn the_last_path_does_not_rest_on_a_rename_that_has_overtaken_an_earlier_one() {
     world.work_for(60, is_no_rule);
     assert_eq!(world.site().database.deleted[&fid].evidence, Evidence::PathProven);
 }
+
+#[test]
+fn a_deleted_hard_link_is_not_taken_for_the_last_name() {
+    let (world, fid) = World::with_archived_file();
+    let hard_link = Link { parent: ROOT, name: b"link".into() };
+    world.site().add_hard_link(fid, hard_link.clone());
+    world.work_for(20, is_no_rule);
+
+    // The search for the path of the hard link has had its first pass, and the readers allow the second.
+    let is_reader = |role| matches!(role, Role::Reader { .. });
+    world.site().remove_tree(fid, &hard_link);
+    world.work_for(10, is_reader);
+    world.work_for(10, |role| role == Role::Indexer);
+    world.site().log(0, Change::ReadAgain(fid));
+    world.work_for(20, is_reader);
+
+    // The indexer finds the file gone before the unlink of its last name has been read.
+    world.delete(fid);
+    world.work_for(10, |role| role == Role::Indexer);
+    assert_eq!(world.site().database.deleted[&fid].evidence, Evidence::Pending);
+
+    world.work_for(60, is_no_rule);
+    let record = world.site().database.deleted[&fid].clone();
+    assert_eq!((record.evidence, record.path), (Evidence::PathProven, Some(b"file".to_vec())));
+}

@@ -30,6 +30,8 @@ pub struct History {
     deletions: BTreeMap<Fid, Deletion>,
     /// The path of each name at the moment when it was unlinked.
     unlinks: BTreeMap<(Fid, RecordTime), Vec<u8>>,
+    /// The unlinks after which the file had another name.
+    unlinks_of_hard_links: BTreeSet<(Fid, RecordTime)>,
     /// The names that each file or directory has lost.
     former_links: BTreeMap<Fid, Vec<Link>>,
     /// The files that had several names at the same time.
@@ -93,6 +95,9 @@ impl Site {
     pub fn record_unlink(&mut self, fid: Fid, link: &Link) {
         let key = (fid, self.next_record_time());
         self.ledger.history.unlinks.insert(key, self.namespace.path(link));
+        if self.namespace.inodes[&fid].names.len() > 1 {
+            self.ledger.history.unlinks_of_hard_links.insert(key);
+        }
     }
 
     /// Records the actual state of a file that is about to lose its last name `link`, or its FID.
@@ -123,6 +128,14 @@ impl Site {
                     "{fid} was deleted at {:?}, but has the record {record:?}",
                     path.as_deref().map(str::from_utf8)
                 ),
+            );
+
+            // A remove rule judges a file by the path in its own record.
+            let is_hard_link = self.ledger.history.unlinks_of_hard_links.contains(&(fid, time));
+            self.require(
+                Check::RecordHasTruePath,
+                !is_hard_link || record.copy != CopyState::Kept || self.ledger.history.moved.contains(&fid),
+                format_args!("the path of {fid} is not its last one in the record {record:?}"),
             );
 
             let stored = self.database.deleted.get(&record.fid);
