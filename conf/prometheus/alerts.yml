@@ -82,6 +82,13 @@ groups:
         annotations:
           summary: The store of the HSM daemon on {{ $labels.instance }} is unreachable or too slow.
           description: Run `ctool doctor`.
+      - alert: HsmRedisAtRisk
+        expr: lustre_hsm_store_warnings > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The redis of the HSM daemon on {{ $labels.instance }} has an unsafe setting, or lacks a replica or Sentinel.
+          description: Run `ctool hsm status`.
       - alert: HsmMdtNotResponding
         expr: min_over_time(lustre_hsm_pending_ends[10m]) > 0 and rate(lustre_hsm_forgotten_total[10m]) == 0
         for: 5m

@@ -178,6 +178,6 @@ pub struct Store {
     pub not_for_c: u64,
     /// Records that could not be read at startup and were set aside.
     pub set_aside: u64,
-    /// Redis settings that can cause the loss of acknowledged writes.
+    /// Redis settings that can cause the loss of acknowledged writes, and missing replicas or Sentinels.
     pub warnings: Vec<String>,
 }

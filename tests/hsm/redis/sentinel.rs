@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use coordinatool_hsm_store::redis::{Access, Address, Endpoint, Login, SentinelSettings};
 use harness::RedisMember::{Sentinel, Server};
-use harness::{Daemon, REQUESTS, RedisGroup, RedisGroupSettings, Testbed};
+use harness::{Daemon, REQUESTS, RedisGroup, RedisGroupSettings, Testbed, Value};
 
 use super::tls::certificates;
 use super::{queue, small_bed};
@@ -44,6 +44,27 @@ fn a_killed_master_is_replaced_with_tls_and_passwords() {
     daemon.crash_and_restart();
     daemon.wait_known(20);
     assert!(!daemon.log().contains("made-up"));
+}
+
+#[test]
+fn a_stopped_replica_or_sentinel_raises_a_warning_until_it_returns() {
+    let bed = small_bed("redis-sentinel-members");
+    let mut group = RedisGroup::start(&bed, manual(&bed, 3));
+    let _daemon = start(&bed, &group);
+    let sentinel = group.address(Sentinel(1)).to_string();
+    let warnings = || {
+        let status: Value =
+            String::from_utf8_lossy(&bed.client(&["status", "--json"], "").stdout).parse().unwrap();
+        status["store"]["warnings"].to_string()
+    };
+
+    group.process(Server(2)).kill();
+    group.process(Sentinel(1)).kill();
+    bed.wait("both are reported", || warnings().contains("1 of its 2") && warnings().contains(&sentinel));
+
+    group.start_again(Server(2));
+    group.start_again(Sentinel(1));
+    bed.wait("the warnings have cleared", || warnings() == "[]");
 }
 
 /// The old master is cut off from its replica and keeps accepting writes, which the new master lacks.

@@ -22,7 +22,7 @@ alert_kinds! {
         StoreBehind = "store_behind";
         /// Changes are buffered on disk, because redis does not accept them.
         StoreTrouble = "store_trouble";
-        /// A redis setting can cause the loss of acknowledged writes.
+        /// A redis setting can cause the loss of acknowledged writes, or a replica or a Sentinel is missing.
         StoreSettings = "store_settings";
         /// Records in the store could not be read at startup.
         StoreSetAside = "store_set_aside";

@@ -124,7 +124,7 @@ fn store(page: &mut Page, snapshot: &Snapshot) {
 
     let help = "Requests stored in redis in a form that the C coordinatool would not recover.";
     page.single("lustre_hsm_store_not_for_c", Kind::Gauge, help, snapshot.health.not_for_c as f64);
-    let help = "Number of redis settings that can cause the loss of acknowledged writes.";
+    let help = "Number of warnings about unsafe redis settings, and about missing replicas or Sentinels.";
     page.single("lustre_hsm_store_warnings", Kind::Gauge, help, snapshot.health.warnings.len() as f64);
 }
 

@@ -1,14 +1,18 @@
-//! Checks whether the redis server's settings can cause the loss of acknowledged writes.
+//! Checks whether the redis server's settings can cause the loss of acknowledged writes, and whether a replica or
+//! a Sentinel is missing.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::time::{Duration, Instant};
 
+use super::endpoint::Endpoint;
 use super::error::{RedisError, if_allowed};
 use super::link::Link;
+use super::sentinel::Members;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The same with Sentinels. The members of a group come and go more often than settings change.
+const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which unchanged warnings are logged again.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -35,23 +39,19 @@ impl Durability {
         &self.warnings
     }
 
-    /// Queries the server at most once per `CHECK_INTERVAL`. Logs the warnings when they change, and repeats
+    /// Queries the server if the next check is due. Logs the warnings when they change, and repeats
     /// them every `WARNING_INTERVAL`.
     ///
     /// # Errors
     /// Fails on a connection error.
-    pub fn check(
-        &mut self,
-        now: Instant,
-        server: &dyn fmt::Display,
-        link: &mut Link,
-    ) -> Result<(), RedisError> {
-        if self.checked_at.is_some_and(|at| now < at + CHECK_INTERVAL) {
+    pub fn check(&mut self, now: Instant, server: &Endpoint, link: &mut Link) -> Result<(), RedisError> {
+        let interval = if server.uses_sentinels() { GROUP_CHECK_INTERVAL } else { CHECK_INTERVAL };
+        if self.checked_at.is_some_and(|at| now < at + interval) {
             return Ok(());
         }
         self.checked_at = Some(now);
 
-        let warnings = query_warnings(link)?;
+        let warnings = query_warnings(link, &server.members(now))?;
         let is_reminder_due = self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
         if !warnings.is_empty() && (is_reminder_due || warnings != self.warnings) {
             for warning in &warnings {
@@ -60,14 +60,14 @@ impl Durability {
             self.warned_at = Some(now);
         }
         if warnings.is_empty() && !self.warnings.is_empty() {
-            tracing::info!("{server}: the earlier warnings about its settings no longer apply");
+            tracing::info!("{server}: the earlier warnings no longer apply");
         }
         self.warnings = warnings;
         Ok(())
     }
 }
 
-fn query_warnings(link: &mut Link) -> Result<Vec<String>, RedisError> {
+fn query_warnings(link: &mut Link, members: &Members) -> Result<Vec<String>, RedisError> {
     // On a shared server, the user may not be permitted to run `INFO`.
     let info: String = match link.query(&redis::cmd("INFO")) {
         Ok(info) => info,
@@ -80,7 +80,28 @@ fn query_warnings(link: &mut Link) -> Result<Vec<String>, RedisError> {
         }
     };
     let config = if_allowed(link.query(redis::cmd("CONFIG").arg("GET").arg("append*")))?;
-    Ok(settings_warnings(&info_fields(&info), config.as_ref()))
+    let info = info_fields(&info);
+    Ok([settings_warnings(&info, config.as_ref()), member_warnings(&info, members)].concat())
+}
+
+fn member_warnings(info: &HashMap<&str, &str>, members: &Members) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for address in &members.lost_sentinels {
+        warnings.push(format!(
+            "the Sentinel at {address} is not responding; start it, because only a majority of the Sentinels \
+             can replace the master"
+        ));
+    }
+
+    let connected = info.get("connected_slaves").and_then(|count| count.parse::<usize>().ok());
+    if let Some(connected) = connected.filter(|connected| *connected < members.replica_count) {
+        warnings.push(format!(
+            "the master has only {connected} of its {} replicas; start the others, or run `SENTINEL RESET` on \
+             each Sentinel if you have removed one",
+            members.replica_count
+        ));
+    }
+    warnings
 }
 
 fn info_fields(info: &str) -> HashMap<&str, &str> {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use redis::Connection;
 
@@ -12,7 +12,7 @@ use super::connect_error::ConnectError;
 use super::dial::{Dial, Login, ServerKind};
 use super::error::RedisError;
 use super::exchange::run_command;
-use super::sentinel::{SentinelSettings, Sentinels, monitored_masters};
+use super::sentinel::{Members, SentinelSettings, Sentinels, monitored_masters};
 use super::tls::TlsFiles;
 use crate::StoreError;
 
@@ -93,6 +93,14 @@ impl Endpoint {
 
     pub(super) fn uses_sentinels(&self) -> bool {
         matches!(self.route, Route::Sentinel(_))
+    }
+
+    /// Without Sentinels, no members are known.
+    pub(super) fn members(&self, now: Instant) -> Members {
+        match &self.route {
+            Route::Direct(_) => Members::default(),
+            Route::Sentinel(sentinels) => sentinels.members(now),
+        }
     }
 
     /// Returns the address of the current master.

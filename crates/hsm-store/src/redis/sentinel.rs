@@ -26,6 +26,8 @@ const WAIT_AFTER_MAJORITY: Duration = Duration::from_millis(25);
 /// overrule the report. This matters only after the Sentinels were set up from scratch. Their epochs then
 /// start again, so the old report has the highest epoch.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(30);
+/// A Sentinel counts as lost when its queries have failed for this long. A restart takes less.
+const MAX_FAILING_TIME: Duration = Duration::from_secs(10);
 
 /// The Sentinels, and the name under which they monitor the master.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +43,9 @@ struct Report {
     master: Address,
     /// Sentinel's `config-epoch`, which increases with each failover.
     epoch: u64,
+    /// The replicas that the Sentinel knows, including those that are down (`num-slaves` in
+    /// `addReplySentinelRedisInstance` in redis's `sentinel.c`).
+    replica_count: usize,
     received: Instant,
 }
 
@@ -49,6 +54,15 @@ struct Report {
 struct Peer {
     idle_connection: Option<Connection>,
     last_report: Option<Report>,
+    failing_since: Option<Instant>,
+}
+
+/// The members of a replicated group, according to the last queries of its Sentinels.
+#[derive(Debug, Default)]
+pub(super) struct Members {
+    pub lost_sentinels: Vec<Address>,
+    /// The replicas that should be connected to the master.
+    pub replica_count: usize,
 }
 
 /// A client for a group of Sentinels.
@@ -83,7 +97,13 @@ impl Sentinels {
         for index in 0..sentinel_count {
             let sentinels = Arc::clone(self);
             let sender = sender.clone();
-            let query = move || drop(sender.send((index, sentinels.refresh_report(index, timeout))));
+            let query = move || {
+                let result = sentinels.refresh_report(index, timeout);
+                if result.is_err() {
+                    sentinels.peer(index).failing_since.get_or_insert_with(Instant::now);
+                }
+                drop(sender.send((index, result)));
+            };
             spawn_detached("redis-sentinel", query)?;
         }
         drop(sender);
@@ -95,6 +115,19 @@ impl Sentinels {
             Some(report) if report_count > 0 => Ok(report.master.clone()),
             _ => Err(ConnectError::NoSentinel(self.settings.addresses.iter().cloned().zip(errors).collect())),
         }
+    }
+
+    pub(super) fn members(&self, now: Instant) -> Members {
+        let mut members = Members::default();
+        for (index, address) in self.settings.addresses.iter().enumerate() {
+            let peer = self.peer(index);
+            if peer.failing_since.is_some_and(|since| now >= since + MAX_FAILING_TIME) {
+                members.lost_sentinels.push(address.clone());
+            } else if let Some(report) = &peer.last_report {
+                members.replica_count = members.replica_count.max(report.replica_count);
+            }
+        }
+        members
     }
 
     /// Queries one Sentinel and stores its report.
@@ -138,7 +171,8 @@ impl Sentinels {
             }
             report => report?,
         };
-        *self.peer(index) = Peer { idle_connection: Some(connection), last_report: Some(report) };
+        *self.peer(index) =
+            Peer { idle_connection: Some(connection), last_report: Some(report), failing_since: None };
         Ok(())
     }
 }
@@ -199,9 +233,10 @@ fn read_report(connection: &mut Connection, name: &str) -> Result<Report, RedisE
         run_command(connection, redis::cmd("SENTINEL").arg("MASTER").arg(name))?;
     let epoch = fields.get("config-epoch").and_then(|epoch| epoch.parse().ok());
     let epoch = epoch.ok_or_else(|| unexpected_reply("SENTINEL MASTER returned no config-epoch"))?;
+    let replica_count = fields.get("num-slaves").and_then(|count| count.parse().ok()).unwrap_or(0);
     let (host, port) =
         run_command(connection, redis::cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(name))?;
-    Ok(Report { master: Address::Tcp { host, port }, epoch, received: Instant::now() })
+    Ok(Report { master: Address::Tcp { host, port }, epoch, replica_count, received: Instant::now() })
 }
 
 /// Returns the report with the highest epoch, and the first of those in a tie.
@@ -240,6 +275,7 @@ mod tests {
             let report = |&(port, epoch, age): &(u16, u64, u64)| Report {
                 master: Address::new("h", port),
                 epoch,
+                replica_count: 0,
                 received: now - Duration::from_secs(age),
             };
             let all: Vec<_> = reports.iter().map(report).collect();

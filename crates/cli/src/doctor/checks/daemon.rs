@@ -112,7 +112,7 @@ fn store_fix(alert: &Alert) -> &'static str {
             "check that redis and its Sentinels are running and reachable from the daemon's host; \
              `coordinatool --check-config` checks the password and TLS files"
         }
-        AlertKind::StoreSettings => "change this setting of redis; see docs/hsm/redis.md",
+        AlertKind::StoreSettings => "see docs/hsm/redis.md",
         _ => READ_LOG,
     }
 }
