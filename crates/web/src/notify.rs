@@ -377,7 +377,8 @@ mod tests {
     fn the_recovery_after_an_outage_is_not_announced_again() {
         let down = alert("0", Fault::TargetDown, Critical, "x/0");
         let recovery = |target: &str| {
-            let alert = AlertSubject::target(target).alert(Fault::Recovery, Warning, "recovery", "text");
+            let alert =
+                AlertSubject::target(target).graded_alert(Fault::Recovery, Warning, "recovery", "text");
             alert.with_targets([target])
         };
 

@@ -1,14 +1,11 @@
 //! The alert for a metadata storm by one job.
 
-use super::{Alert, AlertSubject, Fault, Severity};
+use super::{Alert, AlertSubject, Fault};
 use crate::activity::ActorKind;
 use crate::site::Site;
 use crate::site::storms::Storm;
 use crate::site::target::split_name;
 use crate::units::Unit;
-
-const ADVICE: &str = "A storm can slow down the file system for all users. Contact the job's owner, or \
-     suspend the job in the batch system.";
 
 pub(crate) fn find(site: &Site) -> impl Iterator<Item = Alert> {
     site.storms.all().map(|(mdt, storm)| storm_alert(site, mdt, storm))
@@ -25,8 +22,7 @@ fn storm_alert(site: &Site, mdt: &str, storm: &Storm) -> Alert {
     );
 
     let alert = AlertSubject::target(mdt)
-        .alert(Fault::JobStorm, Severity::Warning, &format!("storm {job}"), text)
-        .with_advice(ADVICE)
+        .alert(Fault::JobStorm, &format!("storm {job}"), text)
         .with_since(storm.onset)
         .with_file_systems(split_name(mdt).map(|(_, file_system)| file_system));
     Alert { page: ActorKind::Job.actor(storm.id_on_node.as_ref().unwrap_or(job)).page(), ..alert }

@@ -111,9 +111,15 @@ impl<'a> AlertSubject<'a> {
         Self { subsystem: Subsystem::Ha, name, page: Url::new("/ha") }
     }
 
-    /// Creates an alert. `rule` tells apart the alerts of one subject. It is part of the stored keys, so it
-    /// must not change between releases. The start time is 0 until the tracker of alerts sets it.
-    pub(crate) fn alert(
+    /// Creates an alert with the severity and the advice of its kind. `rule` tells apart the alerts of one
+    /// subject. It is part of the stored keys, so it must not change between releases. The start time is 0 until
+    /// the tracker of alerts sets it.
+    pub(crate) fn alert(&self, kind: Fault, rule: &str, text: impl Into<String>) -> Alert {
+        self.graded_alert(kind, kind.grade().usual_severity(), rule, text)
+    }
+
+    /// Like [`Self::alert`], for a kind whose severity depends on the evidence, or for the alert of a service.
+    pub(crate) fn graded_alert(
         &self,
         kind: Fault,
         severity: Severity,
@@ -142,7 +148,7 @@ impl<'a> AlertSubject<'a> {
             servers: Vec::new(),
             targets: BTreeSet::new(),
             steps: Vec::new(),
-            advice: String::new(),
+            advice: kind.advice().to_owned(),
             page: self.page.clone(),
             silence: None,
             is_deliberate: false,
@@ -299,7 +305,7 @@ mod tests {
 
     fn full(severity: Severity, text: &str) -> Alert {
         AlertSubject::target("a-OST0000")
-            .alert(Fault::TargetFull, severity, "space is", text)
+            .graded_alert(Fault::TargetFull, severity, "space is", text)
             .with_since(100)
             .with_advice("Delete files.")
             .with_command("lfs df")

@@ -52,7 +52,7 @@ fn nearly_full(target: &Target, resource: Resource) -> Option<Alert> {
     let severity = if used >= CRITICAL_USAGE { Critical } else { Warning };
     let text = format!("{noun} usage is {}", Unit::Share.show(used as f32));
     let (advice, command) = advice_for_full(target, resource);
-    let alert = AlertSubject::target(target.name()).alert(Fault::TargetFull, severity, rule, text);
+    let alert = AlertSubject::target(target.name()).graded_alert(Fault::TargetFull, severity, rule, text);
     Some(alert.with_advice(advice).with_command(command))
 }
 
@@ -110,11 +110,8 @@ fn unbalanced(site: &Site, target: &Target) -> Option<Alert> {
 
     let [used, peers] = [used, peers].map(|share| Unit::Share.show(share as f32));
     let text = format!("OST is out of balance: it is {used} full, and its peers are {peers} full");
-    let advice = "This OST will be full long before the file system. Look for large files with few stripes, \
-                  and move them with lfs migrate. To list them, run on a Lustre client:";
     let alert = AlertSubject::target(target.name())
-        .alert(Fault::TargetImbalance, Warning, "unbalanced", text)
-        .with_advice(advice)
+        .alert(Fault::TargetImbalance, "unbalanced", text)
         .with_command(format!("lfs find MOUNT --ost {}_UUID --size +1G", target.name()));
     Some(alert)
 }
@@ -150,11 +147,8 @@ fn quota_alert(site: &Site, exceeded: &ExceededQuotas) -> Option<Alert> {
     };
     let command = format!("lfs quota -h -{} {}{pool_option} MOUNT", kind.get(..1)?, id.0);
 
-    let advice = "Writes by an owner who has reached a limit fail with \"Disk quota exceeded\". Ask the \
-         owner to delete files, or raise the limit with lfs setquota. For details, run on a Lustre client:";
     let alert = AlertSubject::new(Subsystem::Lustre, file_system, "/quotas")
-        .alert(Fault::QuotaExceeded, Warning, &format!("quota {kind}"), text)
-        .with_advice(advice)
+        .alert(Fault::QuotaExceeded, &format!("quota {kind}"), text)
         .with_command(command)
         .with_file_systems([file_system.as_str()]);
 

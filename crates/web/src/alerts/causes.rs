@@ -1,86 +1,6 @@
-//! The types of faults that alerts report, and which fault can cause which.
+//! Which fault can cause which.
 
-use coordinatool_alert::alert_kinds;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-alert_kinds! {
-    /// The type of fault that an alert reports. Causes are declared before their effects.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
-    pub(crate) enum Fault {
-        DoubleMount = "double_mount";
-        ServerDown = "server_down";
-        /// An HA manager or Pacemaker reports a host as lost, offline or fenced.
-        HostState = "host_state";
-        ObserverSilent = "observer_silent";
-        /// The kernel has logged an internal error, or another fault of the whole host.
-        Kernel = "kernel";
-        /// A disk, path, array or pool is degraded or has failed.
-        Storage = "storage";
-        /// The kernel has logged I/O errors for a device that a target uses.
-        IoErrors = "io_errors";
-        Network = "network";
-        /// Data is damaged between a client and a server. Both hosts log a checksum error.
-        BadChecksums = "bad_checksums";
-        /// Lustre has switched a target to read-only, or reports it as unhealthy.
-        TargetFailed = "target_failed";
-        ServerUnhealthy = "server_unhealthy";
-        JobStorm = "job_storm";
-        TargetDown = "target_down";
-        MgsDown = "mgs_down";
-        NoFailoverHost = "no_failover_host";
-        Recovery = "recovery";
-        /// A client or an MDT has lost its connection to a target.
-        TargetUnreachable = "target_unreachable";
-        FileSystemSlow = "file_system_slow";
-        TargetStalled = "target_stalled";
-        TargetSlow = "target_slow";
-        /// Requests wait for a service thread.
-        ServerOverloaded = "server_overloaded";
-        HungThreads = "hung_threads";
-        /// The observer hangs or fails while it reads one of its data sources.
-        ReadBlocked = "read_blocked";
-        TargetUnknown = "target_unknown";
-        PolicyEngineDown = "policy_engine_down";
-        ChangelogBacklog = "changelog_backlog";
-        TargetFull = "target_full";
-        /// An OST is much fuller than its peers.
-        TargetImbalance = "target_imbalance";
-        QuotaExceeded = "quota_exceeded";
-        /// Lustre avoids a target: it is deactivated or degraded, or gets no new objects.
-        TargetAvoided = "target_avoided";
-        /// No OST of a file system takes new objects.
-        NoNewFiles = "no_new_files";
-        /// An MDT is far behind in destroying the objects of deleted files.
-        DestroyBacklog = "destroy_backlog";
-        /// A client's probe of a target fails or exceeds its time limit.
-        ProbeFailed = "probe_failed";
-        ProbeSlow = "probe_slow";
-        Evictions = "evictions";
-        /// Lustre keeps logging an error that has no kind of its own.
-        RecurringErrors = "recurring_errors";
-        /// The HSM coordinator of an MDT is stopped or disabled.
-        CoordinatorOff = "coordinator_off";
-        HsmDaemonDown = "hsm_daemon_down";
-        /// A mover cannot reach one of its archives.
-        ArchiveUnavailable = "archive_unavailable";
-        ArchivePaused = "archive_paused";
-        MoverUnavailable = "mover_unavailable";
-        NoMover = "no_mover";
-        /// The HSM daemon is waiting for an MDT.
-        HsmDelayed = "hsm_delayed";
-        /// A worker of the policy engine fails or hangs.
-        PolicyStalled = "policy_stalled";
-        /// The policy engine may have missed changelog records.
-        ChangelogIncomplete = "changelog_incomplete";
-        RuleBlocked = "rule_blocked";
-        UnarchivedData = "unarchived_data";
-        /// Like `Other`, for the policy engine.
-        PolicyOther = "policy_other";
-    }
-    /// A fault that is never grouped with another.
-    else Other = "other";
-}
+use super::Fault;
 
 /// The type of object that two alerts must have in common for one to explain the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -88,15 +8,6 @@ pub(crate) enum Shared {
     Server,
     Target,
     FileSystem,
-}
-
-/// How much a fault affects users, from most to least.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Impact {
-    DataAtRisk,
-    Unavailable,
-    Degraded,
-    Indirect,
 }
 
 impl Fault {
@@ -304,39 +215,5 @@ impl Fault {
                 | UnarchivedData
                 | PolicyOther
         )
-    }
-
-    pub(crate) fn impact(self) -> Impact {
-        use Fault::*;
-        match self {
-            DoubleMount => Impact::DataAtRisk,
-            TargetFailed | ServerUnhealthy | TargetDown | Recovery | TargetStalled | TargetUnknown
-            | TargetUnreachable | ProbeFailed | HsmDaemonDown | NoMover | NoNewFiles | CoordinatorOff => {
-                Impact::Unavailable
-            }
-            ServerDown | Storage | IoErrors | Network | JobStorm | TargetSlow | TargetFull | Evictions
-            | Kernel | MgsDown | FileSystemSlow | ServerOverloaded | HungThreads | QuotaExceeded
-            | ProbeSlow | BadChecksums | ArchiveUnavailable | UnarchivedData | ArchivePaused => {
-                Impact::Degraded
-            }
-            HostState | NoFailoverHost | ObserverSilent | ReadBlocked | ChangelogBacklog | TargetAvoided
-            | MoverUnavailable | HsmDelayed | PolicyEngineDown | PolicyStalled | ChangelogIncomplete
-            | TargetImbalance | DestroyBacklog | RecurringErrors | RuleBlocked | PolicyOther | Other => {
-                Impact::Indirect
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_manual_lists_every_kind() {
-        let manual = include_str!("../../../../docs/reference/web-alerts.md");
-        for kind in Fault::ALL {
-            assert!(manual.contains(&format!("`{}`", kind.name())), "{kind:?}");
-        }
     }
 }

@@ -1,5 +1,7 @@
 //! The alerts of the HSM daemons, and those for daemons that do not respond.
 
+use std::collections::BTreeMap;
+
 use coordinatool_hsm_api::{AlertKind, ApiAlert, ApiStatus};
 use coordinatool_web_api::AlertingService;
 
@@ -9,6 +11,9 @@ use crate::events::Subsystem;
 use crate::metrics::ObjectKind;
 use crate::site::{ConnectionState, Site};
 use crate::time::seconds;
+
+/// A reboot of a mover's host takes less. The Prometheus rule `MoverDisconnected` waits as long.
+const MAX_ABSENCE_SECONDS: u64 = 300;
 
 pub(crate) fn find(site: &Site) -> Vec<Alert> {
     let mut found = Vec::new();
@@ -23,6 +28,7 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
         }
         if let Some(status) = &daemon.status {
             alerts.extend(status.alerts.iter().map(|reported| convert(site, &about, status, reported)));
+            alerts.extend(absent_movers(&about, status, &daemon.absent_movers));
         }
         found.extend(alerts.into_iter().map(|alert| alert.with_file_systems([name.as_str()])));
     }
@@ -31,9 +37,32 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 
 fn not_responding(about: &AlertSubject<'_>, why: &str) -> Alert {
     about
-        .alert(Fault::HsmDaemonDown, Critical, "lost", format!("the HSM daemon is not responding: {why}"))
-        .with_advice("Files cannot be restored while the daemon is down. On the daemon's host, run:")
+        .alert(Fault::HsmDaemonDown, "lost", format!("the HSM daemon is not responding: {why}"))
         .with_command("systemctl status 'coordinatool@*'")
+}
+
+/// Returns an alert for each mover that has been absent for long, unless the daemon reports that itself.
+fn absent_movers(about: &AlertSubject<'_>, status: &ApiStatus, absent: &BTreeMap<String, u64>) -> Vec<Alert> {
+    let mut found = Vec::new();
+    for (id, since) in absent {
+        let is_reported = status.alerts.iter().any(|alert| {
+            matches!(alert.common.kind, AlertKind::MoverAway | AlertKind::MoverUnresponsive)
+                && alert.about == *id
+        });
+        if is_reported || seconds(status.now).saturating_sub(*since) < MAX_ABSENCE_SECONDS {
+            continue;
+        }
+
+        let alert = about
+            .alert(Fault::MoverUnavailable, &format!("absent {id}"), format!("mover {id} is disconnected"))
+            .with_since(*since)
+            .with_advice(
+                "If you have retired the mover, restart the web UI to forget it. Otherwise, run on its host:",
+            )
+            .with_command("systemctl status 'coordinatool*mover@*'");
+        found.push(alert);
+    }
+    found
 }
 
 fn convert(site: &Site, about: &AlertSubject<'_>, status: &ApiStatus, reported: &ApiAlert) -> Alert {
@@ -42,7 +71,7 @@ fn convert(site: &Site, about: &AlertSubject<'_>, status: &ApiStatus, reported: 
     let rule = format!("{} {}", reported.common.kind.name(), reported.about);
     let action = reported.command.clone().map(|command| SuggestedAction::Shell { command });
     let mut alert = about
-        .alert(kind, severity, &rule, &reported.common.text)
+        .graded_alert(kind, severity, &rule, &reported.common.text)
         .with_action(action)
         .reported_by(AlertingService::HsmDaemon, &status.fsname, &reported.common.id);
     alert.is_deliberate =
@@ -51,9 +80,7 @@ fn convert(site: &Site, about: &AlertSubject<'_>, status: &ApiStatus, reported: 
     match kind {
         Fault::ArchivePaused => {
             let pause = status.paused.iter().find(|pause| pause.archive_id.to_string() == reported.about);
-            let advice = "On the movers' hosts, check that the HSM archive is mounted and has free space. \
-                          Archiving then resumes automatically, or at once with:";
-            alert.with_since(pause.map_or(0, |pause| seconds(pause.since))).with_advice(advice)
+            alert.with_since(pause.map_or(0, |pause| seconds(pause.since)))
         }
         // List the MDTs as the alert's targets. If an MDT is down, the alert then joins that MDT's incident.
         Fault::HsmDelayed => {
@@ -74,5 +101,46 @@ fn fault(kind: &AlertKind) -> Fault {
         AlertKind::NoMover | AlertKind::Stranded => Fault::NoMover,
         AlertKind::Doubtful | AlertKind::PendingEnds => Fault::HsmDelayed,
         _ => Fault::Other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_hsm_api::Mover;
+
+    use super::*;
+
+    /// `polls` has the time of each poll, and the state in which it finds the mover.
+    fn has_alert_after(polls: &[(i64, &str)]) -> bool {
+        let mut site = Site::default();
+        for (time, state) in polls {
+            let mover = Mover {
+                id: "m1".into(),
+                is_mover: true,
+                connected: *state == "connected",
+                drained: *state == "drained",
+                ..Mover::default()
+            };
+            let movers = if *state == "unlisted" { Vec::new() } else { vec![mover] };
+            let status = ApiStatus { now: time * 1_000_000_000, movers, ..ApiStatus::default() };
+
+            let daemon = site.daemons.entry("hsm1".into()).or_default();
+            *daemon = daemon.responding(status.into(), [].into());
+        }
+        find(&site).iter().any(|alert| alert.kind == Fault::MoverUnavailable)
+    }
+
+    #[test]
+    fn a_lost_mover_raises_an_alert_even_after_the_daemon_has_forgotten_it() {
+        for (polls, expected) in [
+            (&[(0, "connected"), (10, "away"), (300, "away")][..], false),
+            (&[(0, "connected"), (10, "away"), (310, "away")], true),
+            (&[(0, "connected"), (10, "away"), (9000, "unlisted")], true),
+            (&[(0, "connected"), (10, "unlisted"), (310, "unlisted")], true),
+            (&[(0, "away"), (9000, "unlisted"), (9001, "connected")], false),
+            (&[(0, "connected"), (10, "drained"), (20, "unlisted"), (9000, "unlisted")], false),
+        ] {
+            assert_eq!(has_alert_after(polls), expected, "{polls:?}");
+        }
     }
 }

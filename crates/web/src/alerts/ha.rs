@@ -37,7 +37,7 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 fn not_responding(site: &Site, at: &str, manager: &Manager, why: &str) -> Alert {
     let hosts = manager.status.iter().flat_map(|status| &status.hosts);
     AlertSubject::ha(at)
-        .alert(Fault::Other, Critical, "lost", format!("the HA manager is not responding: {why}"))
+        .graded_alert(Fault::Other, Critical, "lost", format!("the HA manager is not responding: {why}"))
         .with_file_systems(site.file_systems_on(hosts.map(|host| host.id.as_str())))
         .with_advice("Failover does not work while the manager is down. On the manager's host, run:")
         .with_command("systemctl status coordinatool-ha")
@@ -61,6 +61,8 @@ pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) ->
 
         let mut alert = with_stored_keys(&status.cluster, reported, *number)
             .with_since(start_time(reported))
+            // The manager's text has its own advice.
+            .with_advice("")
             .with_action(suggested_action(at, status, reported))
             .reported_by(AlertingService::HaManager, &status.cluster, &reported.id);
         // Build the id from the id that the manager gave the alert. `number` is not suitable, because it
@@ -92,17 +94,22 @@ fn with_stored_keys(cluster: &str, reported: &DetailedAlert, number: usize) -> A
     // id with each alert, so build the key from that id.
     let has_own_id = !reported.id.as_str().starts_with(AlertKind::Unknown.name());
     if reported.kind == AlertKind::Unknown && has_own_id {
-        return about.alert(kind, severity, &format!("{cluster} {}", reported.id.as_str()), &reported.text);
+        return about.graded_alert(
+            kind,
+            severity,
+            &format!("{cluster} {}", reported.id.as_str()),
+            &reported.text,
+        );
     }
 
     let rule_without_kind = format!("{cluster} {}", key_of_kindless_alert(&reported.text));
-    let without_kind = about.alert(kind, severity, &rule_without_kind, &reported.text);
+    let without_kind = about.graded_alert(kind, severity, &rule_without_kind, &reported.text);
     if reported.kind == AlertKind::Unknown {
         return without_kind;
     }
 
     let rule = format!("{cluster} {} {number}", reported.kind.name());
-    Alert { former_key: Some(without_kind.key), ..about.alert(kind, severity, &rule, &reported.text) }
+    Alert { former_key: Some(without_kind.key), ..about.graded_alert(kind, severity, &rule, &reported.text) }
 }
 
 /// Returns the key in `alerts.json` for an alert of the oldest managers, which send neither a kind nor an id.
@@ -223,7 +230,7 @@ fn pacemaker_alerts(site: &Site, cluster: &Pacemaker) -> Vec<Alert> {
 
 fn pacemaker_alert(subject: &str, kind: Fault, severity: Severity, text: &str) -> Alert {
     AlertSubject::ha(subject)
-        .alert(kind, severity, "pacemaker", text)
+        .graded_alert(kind, severity, "pacemaker", text)
         .with_advice("For details, run on a node of that cluster:")
         .with_command("pcs status --full")
 }

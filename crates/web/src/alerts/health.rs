@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Severity::{self, Critical, Warning};
-use super::fault::Fault;
-use super::{Alert, AlertSubject, abbreviated_list};
+use super::{Alert, AlertSubject, Fault, abbreviated_list};
 
 use crate::events::Subsystem;
 use crate::metrics::ObjectKind;
@@ -80,12 +78,9 @@ fn slow_file_systems(site: &Site) -> Vec<Alert> {
 
         let servers = abbreviated_list(servers.into_iter());
         let text = format!("file system is slow: {} of {total} {kind}s are slow, on {servers}", slow.len());
-        let advice = "Check what these targets have in common, such as a storage array or its network. Also \
-                      check the top jobs for one that does random I/O.";
         let alert = AlertSubject::new(Subsystem::Lustre, file_system, "/fs")
-            .alert(Fault::FileSystemSlow, Warning, &format!("slow {kind}s"), text)
+            .alert(Fault::FileSystemSlow, &format!("slow {kind}s"), text)
             .with_since(slow.iter().map(|(_, since)| *since).min().unwrap_or(0))
-            .with_advice(advice)
             .with_file_systems([file_system])
             .with_targets(slow.iter().map(|(target, _)| target.name()));
         found.push(alert);
@@ -112,11 +107,8 @@ fn overloaded_services(site: &Site) -> impl Iterator<Item = Alert> {
 fn overload(server: &str, service: &str, wait_microseconds: f64) -> Alert {
     let wait = latency(wait_microseconds);
     let text = format!("server is overloaded: requests wait {wait} for a thread of {service}");
-    let advice = "Check the top jobs, and the disks of this server's targets. A low threads_max or an NRS \
-                  rate limit can also be the cause. On that server, run:";
     AlertSubject::server(server)
-        .alert(Fault::ServerOverloaded, Warning, &format!("queue {service}"), text)
-        .with_advice(advice)
+        .alert(Fault::ServerOverloaded, &format!("queue {service}"), text)
         .with_command(format!("lctl get_param '*.*.{service}.threads_*' '*.*.{service}.nrs_policies'"))
 }
 
@@ -128,21 +120,13 @@ fn rate_limit(server: &str, service: &str) -> Alert {
     let advice = "The users or jobs that the policy limits are slow. If this is intended, mute the alert. To \
                   list the policies and their rules, run on that server:";
     AlertSubject::server(server)
-        .alert(Fault::ServerOverloaded, Warning, &format!("rate limit {service}"), text)
+        .alert(Fault::ServerOverloaded, &format!("rate limit {service}"), text)
         .with_advice(advice)
         .with_command(format!("lctl get_param '*.*.{service}.nrs_policies' '*.*.{service}.nrs_tbf_rule'"))
 }
 
-pub(super) fn target_alert(
-    target: &Target,
-    kind: Fault,
-    severity: Severity,
-    rule: &str,
-    text: impl Into<String>,
-) -> Alert {
-    AlertSubject::target(target.name())
-        .alert(kind, severity, rule, text)
-        .with_file_systems([&*target.file_system])
+pub(super) fn target_alert(target: &Target, kind: Fault, rule: &str, text: impl Into<String>) -> Alert {
+    AlertSubject::target(target.name()).alert(kind, rule, text).with_file_systems([&*target.file_system])
 }
 
 fn stalled(target: &Target, stall: Stall) -> Alert {
@@ -159,7 +143,7 @@ fn stalled(target: &Target, stall: Stall) -> Alert {
         }
     };
     let advice = format!("Programs that use this target hang. Check {suspects}. On {}, run:", target.server);
-    target_alert(target, Fault::TargetStalled, Critical, "stalled", format!("target is stalled: {evidence}"))
+    target_alert(target, Fault::TargetStalled, "stalled", format!("target is stalled: {evidence}"))
         .with_advice(advice)
         .with_command("journalctl -k")
 }
@@ -194,7 +178,7 @@ fn slow_target<'a>(
         };
         let advice =
             format!("Programs that use this target are delayed. {next_step} On {}, run:", target.server);
-        let alert = target_alert(target, Fault::TargetSlow, Warning, "slow", text);
+        let alert = target_alert(target, Fault::TargetSlow, "slow", text);
         return alert.with_advice(advice).with_command("journalctl -k");
     }
 
@@ -216,7 +200,7 @@ fn slow_target<'a>(
     );
 
     let command = if target.is_on_zfs() { "zpool iostat -vl 5" } else { "iostat -xN 5" };
-    target_alert(target, Fault::TargetSlow, Warning, "slow", text).with_advice(advice).with_command(command)
+    target_alert(target, Fault::TargetSlow, "slow", text).with_advice(advice).with_command(command)
 }
 
 /// The servers with a target that is slow, or slower than usual. The set is computed at most once per file
@@ -267,13 +251,9 @@ fn changelog_backlogs(target: &Target) -> impl Iterator<Item = Alert> {
         let records = Unit::Count.show(records.filter(|records| *records >= threshold)? as f32);
 
         let text = format!("changelog backlog: the consumer {} has not cleared {records} records", user.id);
-        let advice = format!(
-            "Uncleared records take up space on the MDT. Restart the program that reads them. If that \
-             program is no longer used, deregister the consumer. To list the consumers, run on {}:",
-            target.server
-        );
-        let alert =
-            target_alert(target, Fault::ChangelogBacklog, Warning, &format!("changelog {}", user.id), text);
+        let advice =
+            format!("{} To list the consumers, run on {}:", Fault::ChangelogBacklog.advice(), target.server);
+        let alert = target_alert(target, Fault::ChangelogBacklog, &format!("changelog {}", user.id), text);
         Some(alert.with_advice(advice).with_command("lctl get_param 'mdd.*.changelog_users'"))
     })
 }
@@ -311,7 +291,7 @@ fn eviction_storm(file_system: &str, targets: &[(&Target, &Burst)]) -> Option<Al
     );
 
     let alert = AlertSubject::new(Subsystem::Lustre, file_system, "/fs")
-        .alert(Fault::Evictions, Warning, "evictions", text)
+        .alert(Fault::Evictions, "evictions", text)
         .with_since(since)
         .with_advice(advice)
         .with_command("journalctl -k | grep -i evict")
@@ -327,7 +307,7 @@ fn lnet_errors(site: &Site) -> impl Iterator<Item = Alert> {
         let text =
             format!("LNet errors: {} messages on {nid} failed or were dropped in {window}", errors.count());
         let alert = AlertSubject::server(server)
-            .alert(Fault::Network, Warning, &format!("lnet-errors {nid}"), text)
+            .alert(Fault::Network, &format!("lnet-errors {nid}"), text)
             .with_since(since)
             .with_advice("Check the cable and the switch port. On that server, run:")
             .with_command("lnetctl net show -v 4")
@@ -346,7 +326,7 @@ fn packet_loss(site: &Site) -> impl Iterator<Item = Alert> {
              several hosts have this alert, check the switch and the host that receives their data. On \
              this host, run:";
         let alert = AlertSubject::server(host)
-            .alert(Fault::Network, Warning, "packet loss", text)
+            .alert(Fault::Network, "packet loss", text)
             .with_since(period.from)
             .with_advice(advice)
             .with_command("ss -ti '( sport = :988 or dport = :988 )'")

@@ -117,7 +117,7 @@ fn kernel_alert(site: &Site, name: &str, server: &Server, kind: Kind, faults: &[
     let age = faults.iter().map(|fault| fault.age_seconds).max().unwrap_or(0);
     let file_systems = targets.iter().filter_map(|target| Some(split_name(target)?.1));
     AlertSubject::server(name)
-        .alert(alert_kind, severity, rule, text)
+        .graded_alert(alert_kind, severity, rule, text)
         .with_since(server.read_at(source_name::KERNEL).saturating_sub(age))
         .with_advice(format!("{advice} To read the messages, run on {hosts}:"))
         .with_command("journalctl -k -p warning")
@@ -171,7 +171,7 @@ fn describe(kind: Kind) -> Description {
             Warning,
             "hung threads",
             "kernel threads have been blocked for a long time",
-            "The stack traces show whether they wait for a disk, a lock or another server.",
+            Fault::HungThreads.advice(),
         ),
 
         // Faults of the network or of the storage.
@@ -187,16 +187,11 @@ fn describe(kind: Kind) -> Description {
             Warning,
             "checksums",
             "data arrives with wrong checksums, so Lustre repeats reads and writes",
-            "Check the network adapter, the cables and the memory of the host that appears in all of \
-             these kernel messages.",
+            Fault::BadChecksums.advice(),
         ),
-        Kind::DiskError => (
-            Fault::IoErrors,
-            Warning,
-            "io errors",
-            "the kernel reports I/O errors",
-            "Check the disk and its paths.",
-        ),
+        Kind::DiskError => {
+            (Fault::IoErrors, Warning, "io errors", "the kernel reports I/O errors", Fault::IoErrors.advice())
+        }
         Kind::LdiskfsError => (
             Fault::TargetFailed,
             Critical,

@@ -4,11 +4,12 @@
 mod activity;
 mod alert;
 mod capacity;
+mod causes;
 mod daemon;
-mod fault;
 mod ha;
 mod health;
 mod kernel;
+mod kinds;
 mod outage;
 mod policy;
 mod recovery;
@@ -25,8 +26,9 @@ mod target;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use alert::{Alert, AlertSubject, Step, SuggestedAction, severity_name};
+pub(crate) use causes::Shared;
 pub(crate) use coordinatool_alert::Severity;
-pub(crate) use fault::{Fault, Shared};
+pub(crate) use kinds::Fault;
 use serde::{Deserialize, Serialize};
 
 use crate::events::Event;

@@ -29,7 +29,7 @@ fn server_down(site: &Site, outage: &Outage<'_>) -> Alert {
         outage.targets.iter().filter_map(|(name, _)| Some(&*site.targets.get(*name)?.file_system));
 
     let alert = AlertSubject::server(server)
-        .alert(Fault::ServerDown, severity, "down", text.trim_end())
+        .graded_alert(Fault::ServerDown, severity, "down", text.trim_end())
         .with_since(outage.since.unwrap_or(0))
         .with_targets(affected.map(|(name, _)| *name))
         .with_file_systems(file_systems);
@@ -201,7 +201,7 @@ pub(crate) fn observer_silent(site: &Site, name: &str, server: &Server, why: &st
 
     let may_be_outage = in_manager.is_none() && in_pacemaker.is_none() && !unknown_targets.is_empty();
     let alert = AlertSubject::server(name)
-        .alert(Fault::ObserverSilent, if may_be_outage { Critical } else { Warning }, "lost", text)
+        .graded_alert(Fault::ObserverSilent, if may_be_outage { Critical } else { Warning }, "lost", text)
         .with_since(server.targets_read_at)
         .with_targets(unknown_targets);
     if server.has_tls_mismatch {
@@ -211,9 +211,5 @@ pub(crate) fn observer_silent(site: &Site, name: &str, server: &Server, why: &st
              from one authority.",
         );
     }
-    alert
-        .with_advice(
-            "The observer is the service that collects the server's metrics. If the server is up, run on it:",
-        )
-        .with_command("systemctl restart coordinatool-observer")
+    alert.with_command("systemctl restart coordinatool-observer")
 }

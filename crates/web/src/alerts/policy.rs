@@ -3,7 +3,6 @@
 use coordinatool_policy_api::alerts::{AlertKind, PolicyAlert};
 use coordinatool_web_api::AlertingService;
 
-use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault};
 use crate::events::Subsystem;
 use crate::site::policy::Engine;
@@ -60,7 +59,7 @@ fn of_group(engines: &[&Engine]) -> Vec<Alert> {
 fn standby_lost(about: &AlertSubject<'_>, address: &str, why: &str) -> Alert {
     let text = format!("the standby policy engine at {address} is not responding: {why}");
     about
-        .alert(Fault::PolicyOther, Warning, &format!("policy lost {address}"), text)
+        .alert(Fault::PolicyOther, &format!("policy lost {address}"), text)
         .with_advice("On that host, run:")
         .with_command(UNIT_STATUS)
 }
@@ -84,10 +83,8 @@ fn none_active(about: &AlertSubject<'_>, engines: &[&Engine]) -> Option<Alert> {
     }
 
     let text = format!("no active policy engine: {}", causes.join("; "));
-    let advice =
-        "Without an engine, no rule runs and the changelogs fill the MDTs. On the engine's host, run:";
-    let alert = about.alert(Fault::PolicyEngineDown, Critical, "policy lost", text);
-    Some(alert.with_advice(advice).with_command(UNIT_STATUS))
+    let alert = about.alert(Fault::PolicyEngineDown, "policy lost", text);
+    Some(alert.with_command(UNIT_STATUS))
 }
 
 /// Converts an alert that a policy engine reports. For a standby, the alert's text and key include the
@@ -100,7 +97,7 @@ fn convert(about: &AlertSubject<'_>, alert: &PolicyAlert, standby_address: Optio
     // The text of an alert already includes the fix. The command that the engine suggests is not used,
     // because it may have to run on another host.
     about
-        .alert(
+        .graded_alert(
             fault(*kind),
             *severity,
             &format!("policy {prefix}{kind} {subject}"),

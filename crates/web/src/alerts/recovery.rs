@@ -30,7 +30,7 @@ pub(super) fn in_recovery(target: &Target) -> Option<Alert> {
     // incident.
     let awaited = awaited_mdts(target, recovery);
     let alert = AlertSubject::target(target.name())
-        .alert(Fault::Recovery, severity, "recovery", text)
+        .graded_alert(Fault::Recovery, severity, "recovery", text)
         .with_since(target.since)
         .with_advice(format!("{advice} To follow the recovery, run on {}:", target.server))
         .with_command(format!("lctl get_param '*.{}.recovery_status'", target.name()))

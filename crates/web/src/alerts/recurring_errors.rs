@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::kernel::was_during_failover;
-use super::{Alert, AlertSubject, Fault, Severity, abbreviated_list};
+use super::{Alert, AlertSubject, Fault, abbreviated_list};
 use crate::site::target::split_name;
 use crate::site::{Server, Site};
 
@@ -59,9 +59,8 @@ fn alert(RecurringErrors { host, targets, since }: &RecurringErrors, file_system
         if targets.is_empty() { file_system.to_owned() } else { abbreviated_list(targets.iter().cloned()) };
     let text = format!("Lustre keeps logging errors about {objects}");
     AlertSubject::server(host)
-        .alert(Fault::RecurringErrors, Severity::Warning, &format!("recurring errors {file_system}"), text)
+        .alert(Fault::RecurringErrors, &format!("recurring errors {file_system}"), text)
         .with_since(*since)
-        .with_advice("An operation keeps failing. If the errors are harmless, mute the alert. To read them, run on that host:")
         .with_command("journalctl -k -p err")
         .with_file_systems([file_system])
         .with_targets(targets.iter().map(String::as_str))

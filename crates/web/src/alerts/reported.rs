@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::Severity::{Critical, Warning};
 use super::health::target_alert;
 use super::{Alert, AlertSubject, Fault, capacity};
 use crate::events::Subsystem;
@@ -45,8 +44,7 @@ fn without_new_objects(site: &Site) -> impl Iterator<Item = Alert> {
     osts.into_iter().map(|(file_system, osts)| {
         let text = "no OST takes new objects, so users cannot create files with data on OSTs";
         AlertSubject::new(Subsystem::Lustre, file_system, "/fs")
-            .alert(Fault::NoNewFiles, Critical, "no new objects", text)
-            .with_advice("The alerts of the OSTs give the causes. To see the state of each OST, run on a Lustre client:")
+            .alert(Fault::NoNewFiles, "no new objects", text)
             .with_command("lfs df -v")
             .with_file_systems([file_system])
             .with_targets(osts.iter().map(|ost| ost.name()))
@@ -85,11 +83,11 @@ fn reported_state(target: &Target, state: ReportedState, servers: &[String]) -> 
             "the HSM coordinator is not enabled, so the released files of this MDT cannot be read",
         ),
     };
-    let (kind, severity) = match state {
-        ReportedState::DiskReadOnly | ReportedState::Unhealthy => (Fault::TargetFailed, Critical),
-        ReportedState::DestroyBacklog => (Fault::DestroyBacklog, Warning),
-        ReportedState::CoordinatorOff => (Fault::CoordinatorOff, Critical),
-        _ => (Fault::TargetAvoided, Warning),
+    let kind = match state {
+        ReportedState::DiskReadOnly | ReportedState::Unhealthy => Fault::TargetFailed,
+        ReportedState::DestroyBacklog => Fault::DestroyBacklog,
+        ReportedState::CoordinatorOff => Fault::CoordinatorOff,
+        _ => Fault::TargetAvoided,
     };
 
     // The text ", run on SERVER:" is appended to the advice below.
@@ -120,7 +118,7 @@ fn reported_state(target: &Target, state: ReportedState, servers: &[String]) -> 
         }
         _ => "If this is intended, mute the alert. Otherwise",
     };
-    let alert = target_alert(target, kind, severity, rule, text)
+    let alert = target_alert(target, kind, rule, text)
         .with_advice(format!("{advice}, run on {}:", servers.join(", ")))
         .with_command(command_for_state(target, state));
     Some(alert)

@@ -2,7 +2,7 @@
 //! convert.
 
 use super::{
-    Alert, AlertSubject, Fault, Severity, activity, capacity, daemon, ha, health, kernel, outage, policy,
+    Alert, AlertSubject, Fault, activity, capacity, daemon, ha, health, kernel, outage, policy,
     recurring_errors, reported, server, storage, symptoms, target,
 };
 use crate::events::Subsystem;
@@ -29,13 +29,15 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 
     for alert in &mut found {
         add_involved_objects(site, alert);
+        #[cfg(test)]
+        tests::assert_as_declared(alert);
     }
     found
 }
 
 fn internal_problem(subject: &str, text: &str) -> Alert {
     AlertSubject::new(Subsystem::WebUi, subject, "/alerts")
-        .alert(Fault::Other, Severity::Warning, "trouble", text)
+        .alert(Fault::Other, "trouble", text)
         .with_advice("On the host that runs the web UI, run:")
         .with_command("journalctl -u coordinatool-web")
 }
@@ -67,6 +69,12 @@ mod tests {
 
     use super::*;
     use crate::alerts::{AlertLedger, Silence, SuggestedAction, severity_name};
+
+    /// Every test that runs the rules checks this. The alert of a service has its own severity and advice.
+    pub(super) fn assert_as_declared(alert: &Alert) {
+        let is_as_declared = alert.kind.grade().allows(alert.severity) && !alert.advice.is_empty();
+        assert!(is_as_declared || alert.source.is_some(), "{alert:?}");
+    }
 
     #[test]
     fn a_double_mount_is_distinguished_from_a_move() {

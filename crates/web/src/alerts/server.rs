@@ -43,10 +43,7 @@ fn of_server(site: &Site, name: &str, server: &Server) -> Vec<Alert> {
 fn failed_health_check(about: &AlertSubject<'_>, server: &Server) -> Option<Alert> {
     let health = server.host.health.as_ref().filter(|health| health.state != "healthy")?;
     let text = format!("Lustre's health check reports {}", health.state);
-    let alert = about
-        .alert(Fault::ServerUnhealthy, Critical, "health", text)
-        .with_advice("The cause is a Lustre bug or a failing disk. On that server, run:")
-        .with_command("journalctl -k");
+    let alert = about.alert(Fault::ServerUnhealthy, "health", text).with_command("journalctl -k");
     Some(alert)
 }
 
@@ -77,29 +74,31 @@ fn stuck_source(about: &AlertSubject<'_>, source: &str, why: &str) -> Alert {
         let advice =
             "The web UI shows the plugin's last successful result. To test the plugin, run on that server:";
         return about
-            .alert(Fault::Other, Warning, source, format!("storage plugin {plugin} failed: {why}"))
+            .alert(Fault::Other, source, format!("storage plugin {plugin} failed: {why}"))
             .with_advice(advice)
             .with_command("coordinatool-observer plugin NAME");
     }
 
     let text = format!("the observer cannot read its {source} source: {why}");
-    about
-        .alert(Fault::ReadBlocked, Warning, source, text)
-        .with_advice("Check for a hung disk or target. On that server, run:")
-        .with_command("journalctl -k")
+    about.alert(Fault::ReadBlocked, source, text).with_command("journalctl -k")
 }
 
 fn incomplete_source(about: &AlertSubject<'_>, source: &str, problem: &str) -> Alert {
     let text = format!("{source} metrics are missing: {problem}");
     about
-        .alert(Fault::Other, Warning, &format!("{source} incomplete"), text)
+        .alert(Fault::Other, &format!("{source} incomplete"), text)
         .with_advice("The observer logs the cause. On that server, run:")
         .with_command("journalctl -u coordinatool-observer")
 }
 
 fn interface_down(about: &AlertSubject<'_>, interface: &Interface) -> Alert {
     about
-        .alert(Fault::Network, Critical, &interface.nid, format!("LNet interface {} is down", interface.nid))
+        .graded_alert(
+            Fault::Network,
+            Critical,
+            &interface.nid,
+            format!("LNet interface {} is down", interface.nid),
+        )
         .with_advice("Check the cable and the driver. On that server, run:")
         .with_command("lnetctl net show -v")
 }
@@ -140,7 +139,7 @@ fn dead_router(site: &Site, gateway: &str, routes: &[DeadRoute<'_>]) -> Alert {
     // A route is also down if the router is up but has lost the remote network (`lnet_is_route_alive`,
     // lnet/lnet/router.c).
     let alert = AlertSubject::server(gateway)
-        .alert(
+        .graded_alert(
             Fault::Network,
             severity,
             "router",
@@ -207,7 +206,7 @@ fn pool_alert(about: &AlertSubject<'_>, server: &Server, pool: &str, state: &str
     }
 
     let alert = about
-        .alert(Fault::Storage, severity, pool, text)
+        .graded_alert(Fault::Storage, severity, pool, text)
         .with_targets(targets)
         .with_advice(format!("{advice} For details, run on that server:"))
         .with_command(format!("zpool status -v {pool}"));

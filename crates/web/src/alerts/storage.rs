@@ -89,7 +89,7 @@ fn group_alert(
     let rule = format!("{} {condition} {} {}", group.source, nodes.len(), nodes.first()?.component().id);
     let file_systems = targets.iter().filter_map(|name| Some(&*site.targets.get(*name)?.file_system));
     let alert = AlertSubject::server(group.server)
-        .alert(Fault::Storage, severity, &rule, text)
+        .graded_alert(Fault::Storage, severity, &rule, text)
         .with_advice(advice)
         .with_file_systems(file_systems)
         .with_targets(targets.iter().copied());

@@ -10,7 +10,7 @@ use coordinatool_observer_api::network::ConnectionOwner;
 use coordinatool_observer_api::probe::{ProbeFailure, ProbeStep};
 use coordinatool_observer_api::source_name;
 
-use super::Severity::{self, Critical, Warning};
+use super::Severity::Critical;
 use super::target::{awaits_start, running_unobserved_since};
 use super::{Alert, AlertSubject, Fault, abbreviated_list};
 use crate::events::Subsystem;
@@ -108,9 +108,9 @@ fn this_target(site: &Site, target: &str) -> String {
 }
 
 /// Creates an alert about a target. This also works for a target that no server's observer has reported.
-fn target_alert(target: &str, kind: Fault, severity: Severity, rule: &str, text: String) -> Alert {
+fn target_alert(target: &str, kind: Fault, rule: &str, text: String) -> Alert {
     AlertSubject::target(target)
-        .alert(kind, severity, rule, text)
+        .alert(kind, rule, text)
         .with_targets([target])
         .with_file_systems(split_name(target).map(|(_, file_system)| file_system))
 }
@@ -169,7 +169,7 @@ fn unreachable(site: &Site, target: &str, reports: &Reports<'_, &LostConnection>
         reports.host_list()
     );
 
-    target_alert(target, Fault::TargetUnreachable, Critical, "unreachable", text)
+    target_alert(target, Fault::TargetUnreachable, "unreachable", text)
         .with_since(reports.since)
         .with_advice(advice)
         .with_command(format!("lctl get_param '*.{target}-*.import'"))
@@ -177,7 +177,7 @@ fn unreachable(site: &Site, target: &str, reports: &Reports<'_, &LostConnection>
 
 fn deactivated_on_client(target: &str, client: &str) -> Alert {
     let text = format!("target is deactivated on the client {client}, where its files return errors");
-    target_alert(target, Fault::TargetAvoided, Warning, &format!("deactivated on {client}"), text)
+    target_alert(target, Fault::TargetAvoided, &format!("deactivated on {client}"), text)
         .with_advice(format!("If this is intended, mute the alert. Otherwise, run on {client}:"))
         .with_command(format!("lctl set_param '*.{target}-*.active=1'"))
 }
@@ -193,7 +193,7 @@ fn isolated_host(site: &Site, host: &str, lost_targets: &[&str]) -> Option<Alert
     let servers = abbreviated_list(servers.iter().map(ToString::to_string));
     let text = format!("this host cannot connect to targets on {servers}");
     let alert = AlertSubject::server(host)
-        .alert(Fault::Network, Critical, "isolated", text)
+        .graded_alert(Fault::Network, Critical, "isolated", text)
         .with_advice("Check this host's network, firewall and LNet routes. On this host, run:")
         .with_command("lnetctl net show -v")
         .with_targets(lost_targets.iter().copied())
@@ -290,7 +290,7 @@ fn failed_probe(site: &Site, target: &str, reports: &Reports<'_, &ProbeFailure>)
     );
     let advice = format!("Programs that use this target hang or fail. {}", what_to_check(target, *step));
 
-    target_alert(target, Fault::ProbeFailed, Critical, "probe", text)
+    target_alert(target, Fault::ProbeFailed, "probe", text)
         .with_since(reports.since)
         .with_advice(advice)
         .with_command("journalctl -k")
@@ -299,16 +299,14 @@ fn failed_probe(site: &Site, target: &str, reports: &Reports<'_, &ProbeFailure>)
 fn cannot_open(site: &Site, file_system: &str, reports: &Reports<'_, &ProbeFailure>) -> Alert {
     let text = format!("probe failed: {} cannot open files: {}", reports.host_list(), reports.evidence.error);
     let about = AlertSubject::new(Subsystem::Lustre, file_system, "/fs");
-    with_mdts(about.alert(Fault::ProbeFailed, Critical, "probe", text), site, file_system)
-        .with_since(reports.since)
+    with_mdts(about.alert(Fault::ProbeFailed, "probe", text), site, file_system).with_since(reports.since)
 }
 
 fn slow_open(site: &Site, file_system: &str, reports: &Reports<'_, SlowProbe>) -> Alert {
     let time = duration(reports.evidence.seconds);
     let text = format!("probe is slow: opening a file on {} takes {time}", reports.host_list());
     let about = AlertSubject::new(Subsystem::Lustre, file_system, "/fs");
-    with_mdts(about.alert(Fault::ProbeSlow, Warning, "slow probe", text), site, file_system)
-        .with_since(reports.since)
+    with_mdts(about.alert(Fault::ProbeSlow, "slow probe", text), site, file_system).with_since(reports.since)
 }
 
 /// Adds the MDTs of the file system, and the advice, to an alert about opening files.
@@ -353,7 +351,7 @@ fn slow_probe(site: &Site, target: &str, reports: &Reports<'_, SlowProbe>) -> Al
         text += &format!("; it usually takes {}", duration(usual));
     }
 
-    target_alert(target, Fault::ProbeSlow, Warning, "slow probe", text)
+    target_alert(target, Fault::ProbeSlow, "slow probe", text)
         .with_since(reports.since)
         .with_advice(format!("Programs that use this target are delayed. {}", what_to_check(target, step)))
         .with_command("journalctl -k")

@@ -5,7 +5,6 @@ use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_api::status::{HostState, Phase};
 use coordinatool_observer_api::source_name;
 
-use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault, capacity, recovery};
 use crate::events::Subsystem;
 use crate::history::SLOT_SECONDS;
@@ -37,10 +36,8 @@ fn double_mount(site: &Site, one: &Target) -> Option<Alert> {
     }
 
     let text = format!("double mount: the target is mounted on both {} and {}", one.server, other.server);
-    let advice = "Power off one of the two servers immediately, unless both names refer to the same server \
-                  or two file systems have the same name.";
-    let alert = AlertSubject::target(one.name()).alert(Fault::DoubleMount, Critical, "twice", text);
-    Some(alert.with_advice(advice).with_file_systems([&*one.file_system]))
+    let alert = AlertSubject::target(one.name()).alert(Fault::DoubleMount, "twice", text);
+    Some(alert.with_file_systems([&*one.file_system]))
 }
 
 /// Returns all alerts of targets except [`double_mounts`].
@@ -76,12 +73,9 @@ fn missing_mgs(site: &Site, file_system: &str, last: &MgsLocation) -> Option<Ale
     }
 
     let text = format!("the MGS is not mounted; it was last mounted on {}", last.server);
-    let advice = "Mounted clients keep working, but new clients cannot mount the file system. The High \
-                  availability page shows why the MGS has not failed over.";
     let alert = AlertSubject::new(Subsystem::Lustre, file_system, "/fs")
-        .alert(Fault::MgsDown, Warning, "mgs", text)
+        .alert(Fault::MgsDown, "mgs", text)
         .with_since(last.seen_at)
-        .with_advice(advice)
         .with_file_systems([file_system]);
     Some(Alert { servers: vec![last.server.clone()], ..alert })
 }
@@ -122,7 +116,7 @@ fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
         (Fault::TargetUnknown, text, CHECK_SERVER)
     };
 
-    let alert = AlertSubject::target(target.name()).alert(kind, Critical, "gone", text);
+    let alert = AlertSubject::target(target.name()).alert(kind, "gone", text);
     Some(alert.with_since(target.read_at).with_advice(advice).with_command("lfs check servers"))
 }
 

@@ -106,7 +106,7 @@ async fn poll_once(connection: &mut Connection, known: &Daemon, revision: &mut u
         Some(before) if !should_fetch_failed_requests(before, &status) => known.failed.clone(),
         _ => connection.get("/api/v1/hsm/dead-letters").await?,
     };
-    Ok(Daemon { connection: ConnectionState::Responding, status: Some(status), failed })
+    Ok(known.responding(status, failed))
 }
 
 /// The list of failed requests can be long, so it is fetched only periodically and when its counters change.

@@ -16,7 +16,7 @@ use crate::time::time_of_day;
 pub(crate) fn alert(name: &str, fault: Fault, severity: Severity, place: &str) -> Alert {
     let (server, target) = place.split_once('/').unwrap();
     let alert = AlertSubject::target(name)
-        .alert(fault, severity, "rule", "text")
+        .graded_alert(fault, severity, "rule", "text")
         .with_targets(target.split_terminator(','))
         .with_file_systems(["a"])
         .with_since(100);

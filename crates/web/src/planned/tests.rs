@@ -127,7 +127,7 @@ impl Pair {
 
     /// Returns whether an alert about the target would be planned if it were raised now.
     fn expects(&self, kind: Fault) -> bool {
-        let alert = AlertSubject::target(OST).alert(kind, Severity::Critical, "rule", "");
+        let alert = AlertSubject::target(OST).graded_alert(kind, Severity::Critical, "rule", "");
         self.expects_alert(alert.with_targets([OST]))
     }
 
@@ -234,7 +234,8 @@ fn only_the_downtime_of_an_mdt_explains_that_files_cannot_be_opened() {
         pair.record(event);
         pair.manage(None, json!({}));
 
-        let alert = AlertSubject::target("a").alert(Fault::ProbeFailed, Severity::Critical, "probe", "");
+        let alert =
+            AlertSubject::target("a").graded_alert(Fault::ProbeFailed, Severity::Critical, "probe", "");
         assert_eq!(pair.expects_alert(alert.with_targets([MDT])), is_planned, "{event}");
     }
 }
@@ -248,7 +249,7 @@ fn a_dead_router_is_planned_only_if_all_servers_that_report_it_are_out_of_servic
     for pair in [standby, scheduled] {
         for (servers, is_planned) in [(&["x"][..], true), (&["x", "y"], false)] {
             let mut alert =
-                AlertSubject::server("1@tcp").alert(Fault::Network, Severity::Critical, "router", "");
+                AlertSubject::server("1@tcp").graded_alert(Fault::Network, Severity::Critical, "router", "");
             alert.servers = servers.iter().map(ToString::to_string).collect();
             assert_eq!(pair.expects_alert(alert), is_planned, "{servers:?}");
         }

@@ -1,5 +1,6 @@
 //! The state and metrics of a file system's HSM daemon.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinatool_hsm_api::{ApiStatus, DeadLetter, FidText, Mover};
@@ -7,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ConnectionState;
 use crate::metrics::ObjectKind;
+use crate::time::seconds;
 
 /// The file of an HSM request. The same FID can exist in several file systems.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -28,9 +30,30 @@ pub(crate) struct Daemon {
     pub status: Option<Arc<ApiStatus>>,
     /// The failed requests, oldest first.
     pub failed: Arc<[DeadLetter]>,
+    /// Since when each mover has been disconnected, by the daemon's clock. The daemon itself forgets a mover after
+    /// `client_grace_ms`.
+    pub absent_movers: BTreeMap<String, u64>,
 }
 
 impl Daemon {
+    /// Returns the state after a successful poll.
+    pub(crate) fn responding(&self, status: Arc<ApiStatus>, failed: Arc<[DeadLetter]>) -> Self {
+        // A mover that was drained first has left on purpose.
+        let is_expected = |mover: &&Mover| mover.is_mover && !mover.anonymous && !mover.drained;
+
+        // A new daemon does not list the movers that have not connected to it yet.
+        let mut absent_movers = self.absent_movers.clone();
+        let earlier = self.status.iter().flat_map(|earlier| &earlier.movers);
+        for mover in earlier.chain(&status.movers).filter(is_expected) {
+            absent_movers.entry(mover.id.clone()).or_insert(seconds(mover.away_since.unwrap_or(status.now)));
+        }
+        for mover in status.movers.iter().filter(|mover| mover.connected || mover.drained) {
+            absent_movers.remove(&mover.id);
+        }
+
+        Self { connection: ConnectionState::Responding, status: Some(status), failed, absent_movers }
+    }
+
     /// Returns the state after a failed poll, which keeps the last known data.
     pub(crate) fn lost(&self, error: String) -> Self {
         Self { connection: ConnectionState::Lost(error), ..self.clone() }
