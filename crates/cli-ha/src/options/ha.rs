@@ -44,6 +44,7 @@ pub enum Command {
     /// starts with `!` explains why a group is blocked or is not being acted on.
     Status(StatusOptions),
     /// Print the level and state of each active group in the format of OpenMosix::HA
+    #[command(hide = true)]
     Hastat,
     /// Show events, oldest first
     ///
@@ -91,6 +92,7 @@ pub enum Command {
     /// Stop all resources on hosts, including clones, until `activate`
     ///
     /// The resources stop in dependency order, and other hosts take over those that they can run.
+    #[command(hide = true)]
     Leave(Hosts),
     /// Move resource groups back to their home host
     Failback {

@@ -410,6 +410,7 @@ fn translate_du(args: Vec<OsString>) -> Result<Vec<OsString>, SyntaxError> {
                 break;
             }
             "--human-readable" | "--total" | "--one-file-system" | "--apparent-size" => continue,
+            "--summarize" => ("s", None),
             "--max-depth" => ("", Some("")),
             long if long.starts_with("--max-depth=") => ("", long.strip_prefix("--max-depth=")),
             short if short.len() > 1 && short.starts_with('-') => match short[1..].split_once('d') {
@@ -468,6 +469,7 @@ mod tests {
             ("find d ! -xdev --ost 3,fs-OST000a_UUID", "find|d|not (true) and (ost in (3, 10))"),
             ("du -h", "du|-h"),
             ("du --by user --deleted", "du|--by|user|--deleted"),
+            ("du --summarize", "du|--summarize|."),
             ("du -sh d", "du|--summarize|d"),
             ("du -hd1 d --apparent-size", "du|d"),
             ("du --max-depth 0 -s", "du|--summarize|."),
