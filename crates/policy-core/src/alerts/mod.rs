@@ -237,11 +237,15 @@ fn index_behind(index: &IndexStatus, changelogs: &[ChangelogStatus]) -> Option<P
 
 fn unreadable(index: &IndexStatus) -> Option<PolicyAlert> {
     let error = index.last_error.as_ref()?;
-    let text = format!(
-        "files or directories cannot be indexed ({} to retry): {error}; check that all targets are available \
-         (`lfs check servers`) and that root is not squashed",
-        index.unreadable
-    );
+    let text = match index.unreadable {
+        0 => format!(
+            "the scan cannot continue: {error}; check that all targets are available (`lfs check servers`)"
+        ),
+        count => format!(
+            "files or directories cannot be indexed ({count} to retry): {error}; check that all targets are \
+             available (`lfs check servers`) and that root is not squashed"
+        ),
+    };
     Some(AlertKind::UnreadableFiles.warning("", text, Some(SuggestedAction::CheckServers)))
 }
 
