@@ -22,6 +22,7 @@ use crate::synthetic::{NOW, Node, Synthetic};
 
 const REFRESHED_FILES: u32 = 100_000;
 const DRAINED_BATCHES: u64 = 30;
+const EXEMPTION_COUNTS: [u32; 3] = [0, 2, 2000];
 const CROWD_MDTS: u32 = 8;
 const CROWD_RULES: usize = 100;
 /// The same polling interval as in the engine.
@@ -43,6 +44,24 @@ pub fn select(engine: &Engine, rows: u64) {
             rows
         });
     }
+
+    for count in EXEMPTION_COUNTS {
+        let rule = purge_rule(count);
+        measure(&format!("select: purge with {count} exemptions"), "rows", || {
+            select_candidates(engine, &rule);
+            rows
+        });
+    }
+}
+
+/// Every fourth exemption names an owner, and the others a directory. Nearly all files match none.
+fn purge_rule(exemption_count: u32) -> String {
+    let exemption = |number: u32| match number % 4 {
+        0 => format!("{{when: owner == {}}}", 30_000 + number),
+        _ => format!(r#"{{when: 'path under "project-{:04}/keep-{number}"'}}"#, number % 100),
+    };
+    let exemptions: Vec<_> = (0..exemption_count).map(exemption).collect();
+    format!("action: purge, age: 1d, exemptions: [{}]", exemptions.join(", "))
 }
 
 pub fn refresh(engine: &Engine, files: &Synthetic, random: &mut Random) {
