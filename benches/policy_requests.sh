@@ -1,5 +1,5 @@
 #!/bin/bash
-# Counts the requests of a scan and of a purge on a real Lustre, beside `lfs find` and `lfs rmfid`. The client and all
+# Counts the requests of a scan and of a purge on a real Lustre, beside `lfs` and robinhood. The client and all
 # servers must run on this host, with no other engine, and each MDT needs the changelog user cl1. Run it as root, with
 # `coordinatool-policy`, `ctool`, `curl` and `jq` in PATH:
 #
@@ -9,7 +9,7 @@
 #   DIRECTORIES=20   for each MDT and tree. A directory has 11 files.
 #   DELAY_MS=0       makes the servers wait this long before each request
 #   BY_KIND=1        also prints the client's requests by their kind
-#   PARTS="scan purge quarantine lfs"
+#   PARTS="scan purge quarantine lfs"   The part `robinhood` needs robinhood 3 and MariaDB in PATH.
 set -euo pipefail
 
 mount=$1 second_mount=$2
@@ -19,6 +19,7 @@ files=$((${#mdts[@]} * directories * 11))
 name=requests-$$
 work=$(mktemp -d)
 engine=
+database=
 changelog_user=cl1
 export COORDINATOOL_POLICY=$work/policy.yaml
 
@@ -26,6 +27,7 @@ clean_up() {
 	(($? == 0)) || tail "$work/engine.log" >&2
 	lctl set_param -n fail_loc=0
 	stop_engine
+	[[ -z $database ]] || { kill "$database" && wait "$database"; }
 	rm -rf "${second_mount:?}/$name" "$work"
 }
 trap clean_up EXIT
@@ -162,6 +164,38 @@ find_and_remove() {
 	lfs find "$mount/$name/lfs" -type f -atime -1 -print0 | xargs -0 lfs path2fid | cut -d' ' -f2 | xargs lfs rmfid "$mount"
 }
 
+start_database() {
+	local options=(--no-defaults "--socket=$work/socket")
+	mariadb-install-db --no-defaults "--datadir=$work/database" >/dev/null
+	mariadbd "${options[@]}" "--datadir=$work/database" --user=root --skip-networking 2>>"$work/engine.log" &
+	database=$!
+	until mariadb "${options[@]}" -e 'SELECT 1' &>/dev/null; do kill -0 "$database" && sleep 1 || exit 1; done
+	mariadb "${options[@]}" -e "CREATE DATABASE bench; GRANT ALL ON *.* TO bench@localhost IDENTIFIED BY 'bench'"
+}
+
+run_robinhood() { robinhood --once -f "$work/robinhood.conf" "$@" 2>>"$work/engine.log"; }
+
+measure_robinhood() {
+	start_database
+	cat >"$work/robinhood.conf" <<-END
+		General { fs_path = "$mount"; fs_type = lustre; }
+		Log { log_file = stderr; report_file = stderr; alert_file = stderr; }
+		ListManager { MySQL { socket = "$work/socket"; db = bench; user = bench; password = bench; } }
+		define_policy cleanup {
+			scope { type == file and tree == "$mount/$name/robinhood" }
+			status_manager = none; default_action = common.unlink; default_lru_sort_attr = last_access;
+		}
+		cleanup_rules { rule default { condition { last_access > 60s } } }
+	END
+
+	create_tree robinhood
+	measure "robinhood: first scan" "$files" run_robinhood --scan
+	sleep 60
+	measure "robinhood: scan of unchanged files" "$files" run_robinhood --scan
+	measure "robinhood: purge" "$files" run_robinhood '--run=cleanup(all)'
+	[[ -z $(find "$second_mount/$name/robinhood" -type f) ]] || { echo "$0: files are left" >&2 && exit 1; }
+}
+
 printf '%-44s %7s %7s %8s %8s\n' "requests per file, of $files files" all client MDT0000 files/s
 for part in $parts; do
 	case $part in
@@ -169,5 +203,6 @@ for part in $parts; do
 	purge) measure_purge "" ;;
 	quarantine) measure_purge 60s ;;
 	lfs) create_tree lfs && measure "lfs find, path2fid and rmfid" "$files" find_and_remove ;;
+	robinhood) measure_robinhood ;;
 	esac
 done
