@@ -5,7 +5,7 @@ import time
 
 import layout
 from driver import Site, wait
-from verdict import check_one_verdict
+from verdict import check_one_verdict, no_alert
 
 
 def check_policy_engine(site: Site) -> None:
@@ -43,5 +43,5 @@ def check_site(site: Site) -> None:
     site.round_trip()
     check_policy_engine(site)
     check_web(site)
-    check_one_verdict(site)
+    check_one_verdict(site, no_alert)
     wait("setup has nothing to do", lambda: site.setup("status"))

@@ -4,6 +4,7 @@ import layout
 from checks import check_site
 from driver import Site, require, wait
 from layout import MOVER_UNIT
+from verdict import alert_about, any_state, check_one_verdict, no_alert
 
 
 def certificates(site: Site) -> str:
@@ -25,6 +26,7 @@ def refuse_a_wrong_clock(site: Site) -> None:
         site.setup("status", code=1)
         hosts = {host for finding in site.doctor_failures("hosts") for host in finding["subjects"]}
         require(hosts == {"oss3"}, f"the doctor blames {hosts}")
+        check_one_verdict(site, no_alert)
         site.run("oss3", "rm /usr/local/bin/ctool")
 
         # Without ssh, the host itself refuses the certificates.
@@ -55,6 +57,7 @@ def refuse_an_unshared_archive(site: Site) -> None:
         require(hosts == [["mover2"]], f"the doctor blames {hosts}")
         require(not site.is_active("mover2", MOVER_UNIT), "the mover was started without the archive")
         require(not site.run("mover2", f"ls -A {layout.ARCHIVE}"), "the local directory has files")
+        check_one_verdict(site, any_state)
 
         site.write("mover2", "/etc/fstab", fstab)
         site.run("mover2", f"systemctl daemon-reload && mount {layout.ARCHIVE}")
@@ -70,6 +73,7 @@ def blame_the_hosts_without_the_archive(site: Site) -> None:
         site.run(host, f"umount --lazy {layout.ARCHIVE}")
     hosts = {host for finding in site.doctor_failures("hosts") for host in finding["subjects"]}
     require(hosts == set(movers), f"the doctor blames {hosts}")
+    check_one_verdict(site, alert_about("archive_unavailable"))
 
     for host in movers:
         site.run(host, f"mount {layout.ARCHIVE}")
@@ -80,6 +84,7 @@ def name_a_failed_service(site: Site) -> None:
     replica = next(host for host in site.managers if host != site.leaders().redis)
     site.run(replica, "systemctl stop redis-server")
     require(f"{replica}: redis-server.service" in site.setup("status", code=1), "the status does not name redis")
+    check_one_verdict(site, alert_about("store_settings"))
     site.setup("apply -y")
     check_site(site)
 
@@ -97,6 +102,7 @@ def start_a_lone_mover_without_its_mount(site: Site) -> None:
         return any(alert["kind"] == "archive_unavailable" for alert in site.hsm_status()["alerts"])
 
     wait("the mover has raised an alert", has_alert)
+    check_one_verdict(site, alert_about("archive_unavailable"))
     site.run("mover2", f"! test -e {marker} && mount {directory}")
     wait("the mover has marked the archive", lambda: site.run("mover2", f"ls -d {marker}"))
     wait("the alert has cleared", lambda: not has_alert())
@@ -112,6 +118,7 @@ def find_a_closed_port(site: Site) -> None:
         site.setup("status", code=1)
         site.setup("apply -y")
         site.run("oss1", "systemctl stop coordinatool-observer")
+        check_one_verdict(site, alert_about("observer_silent/oss1"))
         site.setup("apply -y", code=1)
         site.run("oss1", f"firewall-cmd --remove-rich-rule='{rule}'")
         site.setup("apply -y")
@@ -141,6 +148,7 @@ def send_from_a_second_address(site: Site) -> None:
         site.run("mgmt3", f"ip route replace {network} src {layout.address('mgmt3')}")
         site.run("mgmt3", "ip address delete 198.18.0.203/24 dev lan && systemctl kill --signal=STOP etcd")
         site.setup("status", code=1)
+        check_one_verdict(site, alert_about("mgmt3"))
         site.run("mgmt3", "systemctl kill --signal=CONT etcd && systemctl restart etcd")
     check_site(site)
 
@@ -156,6 +164,7 @@ def cut_off_an_etcd_member(site: Site) -> None:
         for rule in rules:
             site.run("mgmt3", f"ip rule add {rule}")
         wait("the managers warn of the member", has_warning)
+        check_one_verdict(site, alert_about("no-leader/mgmt3"))
         for rule in rules:
             site.run("mgmt3", f"ip rule delete {rule}")
         wait("the warning has cleared", lambda: not has_warning())

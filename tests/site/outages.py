@@ -8,10 +8,16 @@ import layout
 from checks import check_policy_engine, check_site, check_web
 from driver import PATIENCE_SECONDS, Site, require, wait
 from layout import DAEMON_UNIT, HOME_SERVERS, HSM_HOSTS, MANAGERS, MOVER_UNIT, SERVERS, SITE_HOSTS
-from verdict import check_one_verdict
+from verdict import alert_about, any_state, check_one_verdict, no_alert
 
 ONE_HOST_OF_EACH_ROLE = ["mgmt2", "mds1", "oss1", "hsm1", "mover1", "policy1"]
 LUSTRE_MOUNT = "mnt-lustre.mount"
+
+
+def check_verdict_without(site: Site, host: str) -> None:
+    # A mover may be absent for five minutes. The alerts of the HSM daemon and the engine name the file system.
+    by_role = {"mover": any_state, "hsm": alert_about("standby"), "policy": alert_about("policy_engine_down")}
+    check_one_verdict(site, by_role.get(host.rstrip("0123456789"), alert_about(host)))
 
 
 def lose(site: Site, host: str) -> None:
@@ -27,7 +33,7 @@ def lose(site: Site, host: str) -> None:
 
         wait(f"no service relies on {host}", is_replaced)
         site.round_trip()
-        check_one_verdict(site)
+        check_verdict_without(site, host)
 
         # The managers fence only a server that has targets.
         if has_targets:
@@ -138,6 +144,7 @@ def cut_power_managers_first(site: Site) -> None:
     def switch_on(site: Site) -> None:
         site.power("on", *MANAGERS)
         wait("a manager leads", lambda: any(manager["leads"] for manager in site.ha_status()["managers"]))
+        check_one_verdict(site, alert_about("hsm_daemon_down"))
         for host in reversed(SERVERS):
             site.power("on", host)
             wait(f"{host} is connected", lambda: site.server_state(host) == "connected")
@@ -145,6 +152,7 @@ def cut_power_managers_first(site: Site) -> None:
         site.power("on", *HSM_HOSTS)
         wait("a daemon is active", lambda: site.leaders().daemon)
         wait("the movers run without their archive", lambda: site.is_active("mover1", MOVER_UNIT))
+        check_one_verdict(site, alert_about("archive_unavailable"))
         switch_on_nas(site)
 
     cut_power(site, switch_on)
@@ -180,6 +188,7 @@ def reboot_each_role(site: Site) -> None:
         mounts = len(site.disk_events("mounted"))
         with site.under_load():
             reboot(site, host)
+            check_one_verdict(site, any_state)
             wait(f"{host} is back", site.has_all_standbys)
             moves = len(site.disk_events("mounted")) - mounts
             require(moves == list(HOME_SERVERS.values()).count(host), f"{moves} targets were mounted")
@@ -199,6 +208,7 @@ def boot_with_a_hanging_mount(site: Site) -> None:
         reboot(site, "oss2")
         bring_targets_home(site)
     require(site.run("oss2", "systemctl list-jobs --no-legend home.mount"), "the mount does not hang")
+    check_one_verdict(site, no_alert)
 
     site.write("oss2", "/etc/fstab", fstab)
     site.run("oss2", "systemctl stop home.mount && systemctl daemon-reload")
@@ -209,6 +219,7 @@ def mount_by_hand(site: Site) -> None:
     with site.under_load():
         site.run("mover1", f"systemctl stop {LUSTRE_MOUNT}")
         require(not site.is_active("mover1", MOVER_UNIT), "the mover runs without Lustre")
+        check_one_verdict(site, any_state)
         site.run("mover1", f"mount {layout.MOUNT}")
         wait("the mover has started", lambda: site.is_active("mover1", MOVER_UNIT))
 
@@ -226,6 +237,7 @@ def reinstall_each_role(site: Site) -> None:
         with site.under_load():
             site.run(host, "systemd-run --quiet --no-block systemctl poweroff")
             wait(f"{host} is off", lambda: not site.is_on(host))
+            check_one_verdict(site, any_state)
             site.power("reinstall", host)
             site.setup("apply -y")
             bring_targets_home(site)
@@ -252,6 +264,7 @@ def reinstall_packages(site: Site) -> None:
         with site.under_load():
             site.run("hsm1", f"dpkg {action} coordinatool")
             require(not site.is_active("hsm1", DAEMON_UNIT), f"the daemon still runs after {action}")
+            check_one_verdict(site, any_state)
             require(
                 bool(site.run("hsm1", links)) == keeps_links, f"the unit's links are wrong after {action}"
             )

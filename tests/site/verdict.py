@@ -2,6 +2,7 @@
 
 import json
 import time
+from collections.abc import Callable
 from typing import Any
 
 from driver import Site, require, wait
@@ -13,6 +14,21 @@ NAGIOS_CODES = {"critical": 2, "warning": 1}
 
 # The severity, the kind and the subject.
 Alert = tuple[str, str, str]
+# Judges the ids of the web UI's alerts. Without it, the three would agree before any had noticed a fault.
+Expectation = Callable[[list[str]], bool]
+
+
+def no_alert(ids: list[str]) -> bool:
+    return not ids
+
+
+def any_state(_: list[str]) -> bool:
+    """For a fault that the others may have repaired, or that takes minutes to raise an alert."""
+    return True
+
+
+def alert_about(word: str) -> Expectation:
+    return lambda ids: any(word in one for one in ids)
 
 
 def start_prometheus(site: Site, token: str) -> None:
@@ -50,10 +66,12 @@ def nagios_code(site: Site) -> int:
     return int(site.run(site.admin_host(), "ctool status --nagios >/dev/null; echo $?"))
 
 
-def agree(site: Site, token: str) -> bool:
+def agree(site: Site, token: str, expected: Expectation) -> bool:
     curl = f"curl -fsS -H @- --cacert {AUTHORITY} https://{WEB_HOST}:8043/api/v1/site"
     status = json.loads(site.run(WEB_HOST, curl, f"Authorization: Bearer {token}"))["response"]
     web_ui: list[Alert] = sorted((one["level"], one["kind"], one["subject"]) for one in counting(status))
+    ids = [one["id"] for one in counting(status)]
+    require(expected(ids), f"the web UI has {ids}")
 
     require(series(site, "up == 1"), "Prometheus has not scraped the web UI")
     firing = series(site, 'ALERTS{alertname="LustreAlert"}')
@@ -70,16 +88,17 @@ def agree(site: Site, token: str) -> bool:
     code = max((NAGIOS_CODES[severity] for severity, _, _ in web_ui), default=0)
     allowed = {code, 3} if status["summary"]["is_partly_unknown"] else {code}
     require(nagios_code(site) in allowed, f"the exit code of `--nagios` is none of {allowed}; {difference}")
-    print(f"  all three have {[one['id'] for one in counting(status)]}", flush=True)
+    print(f"  all three have {ids}", flush=True)
     return True
 
 
-def check_one_verdict(site: Site) -> None:
+def check_one_verdict(site: Site, expected: Expectation) -> None:
     if not site.is_on(WEB_HOST):
         require(nagios_code(site) != 0, "`ctool status --nagios` is OK without the web UI")
         return
 
-    token = site.run(WEB_HOST, f"coordinatool-web user add verdict{time.monotonic_ns()} --token").strip()
+    add_user = f"coordinatool-web user add verdict{time.monotonic_ns()} --token"
+    token = wait(f"{WEB_HOST} has booted", lambda: site.run(WEB_HOST, add_user).strip())
     start_prometheus(site, token)
-    wait("the web UI, `ctool status` and Prometheus agree", lambda: agree(site, token))
+    wait("the web UI, `ctool status` and Prometheus agree", lambda: agree(site, token, expected))
     site.run(WEB_HOST, "systemctl stop prometheus")

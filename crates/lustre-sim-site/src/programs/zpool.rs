@@ -20,7 +20,7 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
         "create" => create(host, &Options::parse("zpool", "f o= O=", rest)?),
         "import" => import(host, &Options::parse("zpool", "f N d= o=", rest)?),
         "export" => export(host, &Options::parse("zpool", "f", rest)?),
-        "list" => list(host, &Options::parse("zpool", "H v P o=", rest)?),
+        "list" => list(host, &Options::parse("zpool", "H p v P o=", rest)?),
         "get" => get(host, &Options::parse("zpool", "H o=", rest)?),
         "set" => set(host, rest),
         other => Err(Exit::unsupported(format_args!("zpool {other}"))),
