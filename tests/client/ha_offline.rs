@@ -120,6 +120,10 @@ fn fake_ssh(directory: &Path) -> String {
             "echo '/dev/mapper/ost1 on /mnt/ost1 type lustre (ro,svname=lab-OST0001,osd=osd-ldiskfs)'",
         ),
         ("oss2", "blkid", "echo '/dev/sdc: LABEL=\"lab-OST0002\" TYPE=\"ext4\"'"),
+        // These hide the ZFS of the machine that runs the test.
+        ("oss1", "zfs", ""),
+        ("oss2", "zfs", ""),
+        ("oss2", "zpool", ""),
         ("oss1", "id", "echo 0"),
         ("oss2", "id", "echo 0"),
         ("oss1", "find", ""),
