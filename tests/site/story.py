@@ -85,6 +85,8 @@ def follow_the_manual(site: Site) -> None:
 
 def change_settings(site: Site) -> None:
     site.write("mgmt1", SITE_FILE, site.read("mgmt1", SITE_FILE) + TEST_SETTINGS)
+    # The alert for a BMC that had no power lasts until its next check.
+    site.edit("mgmt1", SITE_FILE, "{manage: true}", "{manage: true, fence_monitor_interval: 1m}")
     with site.under_load():
         site.setup("apply -y")
     check_policy_engine(site)
