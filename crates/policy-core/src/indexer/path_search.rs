@@ -264,7 +264,15 @@ impl Indexer {
         // another MDT.
         record.evidence = Evidence::Unproven;
 
-        if let Some(unlink) = last_name.filter(|name| name.lost.cause.may_be_deletion()) {
+        // An unlink without the last-link flag is the deletion only if the file was found gone after it. The
+        // file may have returned in a crash of its MDT, and have lost only a hard link since. If it is gone,
+        // the queued change of that unlink starts another search.
+        let is_deletion = |name: &&FormerName| match name.lost.cause {
+            NameLoss::Unlinked => record.logged == Some(name.until),
+            cause => cause.may_be_deletion(),
+        };
+
+        if let Some(unlink) = last_name.filter(is_deletion) {
             match pass.resolver.resolve(unlink)? {
                 Resolution::Found(path) => {
                     self.set_path_and_evidence(&mut record, unlink, Some(path), pass.cursors)

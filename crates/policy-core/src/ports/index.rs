@@ -40,7 +40,7 @@ pub trait Index {
 
     /// Durably sets the copy state of a deleted file's record to `new`, if the present state is `expected`.
     /// Returns whether the state matched. If `new` is `None`, the record is deleted. Unlike [`Self::commit`],
-    /// this is also allowed outside the active engine.
+    /// this is also allowed to a command. A superseded engine gets an error.
     fn swap_copy_state(&self, fid: Fid, expected: CopyState, new: Option<CopyState>) -> Result<bool>;
 
     /// Stores the row of a file that undelete has created, and queues the file to be read again. Like

@@ -203,6 +203,11 @@ impl Index for Thread<'_> {
 
     fn swap_copy_state(&self, fid: Fid, expected: CopyState, new: Option<CopyState>) -> Result<bool> {
         self.call("swap_copy_state", Error::Index, |site, _| {
+            // The real index allows this to a command, but checks an engine's epoch in every write
+            // (`only_one_engine_is_active` in the index's conformance tests).
+            if site.superseded.contains(&self.process) {
+                return Err(Error::Superseded);
+            }
             site.note(format_args!("swapping {fid} from {expected:?} to {new:?}"));
             let is_swapped = site.database.swap_copy_state(fid, expected, new);
             if is_swapped && new.is_none() {

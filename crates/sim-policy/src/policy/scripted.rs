@@ -269,3 +269,22 @@ fn a_deleted_hard_link_is_not_taken_for_the_last_name() {
     let record = world.site().database.deleted[&fid].clone();
     assert_eq!((record.evidence, record.path), (Evidence::PathProven, Some(b"file".to_vec())));
 }
+
+#[test]
+fn a_hard_link_of_a_revived_file_does_not_prove_its_deletion() {
+    let (world, fid) = World::with_archived_file();
+    let is_reader = |role| matches!(role, Role::Reader { .. });
+    world.delete(fid);
+    world.work_for(10, is_reader);
+    world.work_for(10, |role| role == Role::Indexer);
+
+    world.site().lose_deletion();
+    world.work_for(20, is_reader);
+    let hard_link = Link { parent: ROOT, name: b"link".into() };
+    world.site().add_hard_link(fid, hard_link.clone());
+    world.site().remove_tree(fid, &hard_link);
+    world.work_for(20, is_reader);
+
+    world.work_for(60, is_no_rule);
+    assert_eq!(world.site().database.deleted[&fid].evidence, Evidence::Unproven);
+}

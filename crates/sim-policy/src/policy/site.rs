@@ -51,6 +51,8 @@ pub struct Site {
     last_process: ProcessId,
     /// The engine that has last claimed the file system and the index.
     pub claimant: ProcessId,
+    /// The earlier claimants.
+    pub superseded: BTreeSet<ProcessId>,
     pub has_faults: bool,
     pub ledger: Ledger,
     pub violation: Option<Violation>,
@@ -100,6 +102,7 @@ impl Site {
             processes: BTreeSet::new(),
             last_process: ProcessId::default(),
             claimant: ProcessId::default(),
+            superseded: BTreeSet::new(),
             has_faults: true,
             ledger: Ledger::default(),
             violation: None,

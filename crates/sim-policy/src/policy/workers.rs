@@ -59,7 +59,8 @@ impl World {
     pub fn start_engine(&self, has_foreign_mount: bool) {
         let mut site = self.site();
         let process = site.start_process();
-        site.claimant = process;
+        let earlier = std::mem::replace(&mut site.claimant, process);
+        site.superseded.insert(earlier);
         site.note(format_args!("{process:?} starts with {:?}", site.rules));
         let mdts = if site.scenario.scan_only { 0 } else { site.logs.len() };
         let engine = Rc::new(Engine {
