@@ -10,6 +10,7 @@ mod host;
 mod jobs;
 mod network;
 mod operations;
+mod pending;
 mod quotas;
 mod ranked;
 pub(crate) mod storage;

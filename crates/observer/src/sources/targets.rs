@@ -268,7 +268,7 @@ fn read_target(
         evictions,
         operations: stats.as_deref().and_then(operation_totals),
         dirty_bytes: parameters.number(&format!("{service}/tot_dirty")),
-        pending_bytes: parameters.number(&format!("{service}/tot_pending")),
+        pending_bytes: super::pending::bytes(parameters, &service),
         flags: allocation::flags(parameters, &service, &osd),
         bulk_io,
         changelog: if component == "mdt" { read_changelog(parameters, &name, metrics) } else { None },
