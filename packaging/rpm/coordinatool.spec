@@ -29,18 +29,15 @@ if [ "$1" = 0 ]; then \
 	done \
 fi
 # firewalld deletes a service from its zones when the service's file vanishes, or later rejects its whole configuration.
-# So an erased package keeps the definitions in use, and waits until a running firewalld has noticed the copies.
+# So an erased package keeps the definitions in use. A running firewalld must write the copy itself.
 # The arguments are the services' names without `coordinatool-`.
 %define firewall_preun() \
 if [ "$1" = 0 ]; then \
 	for name in %*; do \
 		file=firewalld/services/coordinatool-$name.xml \
 		if [ ! -e /etc/$file ] && grep -qrsF --include='*.xml' '"'coordinatool-$name'"' /etc/firewalld; then \
-			install -D -m 644 /usr/lib/$file /etc/$file || : \
-			for _ in 1 2 3 4 5 6 7 8 9 10; do \
-				firewall-cmd --permanent --path-service=coordinatool-$name 2>/dev/null | grep -q ^/usr/ || break \
-				sleep 1 \
-			done \
+			firewall-cmd --quiet --permanent --service=coordinatool-$name --set-short=coordinatool-$name 2>/dev/null || \
+				install -D -m 644 /usr/lib/$file /etc/$file || : \
 		fi \
 	done \
 fi
