@@ -52,6 +52,7 @@ fn a_stopped_replica_or_sentinel_raises_a_warning_until_it_returns() {
     let mut group = RedisGroup::start(&bed, manual(&bed, 3));
     let _daemon = start(&bed, &group);
     let sentinel = group.address(Sentinel(1)).to_string();
+    let replica = group.address(Server(2)).to_string();
     let warnings = || {
         let status: Value =
             String::from_utf8_lossy(&bed.client(&["status", "--json"], "").stdout).parse().unwrap();
@@ -60,7 +61,7 @@ fn a_stopped_replica_or_sentinel_raises_a_warning_until_it_returns() {
 
     group.process(Server(2)).kill();
     group.process(Sentinel(1)).kill();
-    bed.wait("both are reported", || warnings().contains("1 of its 2") && warnings().contains(&sentinel));
+    bed.wait("both are reported", || warnings().contains(&replica) && warnings().contains(&sentinel));
 
     group.start_again(Server(2));
     group.start_again(Sentinel(1));

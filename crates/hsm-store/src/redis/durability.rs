@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use super::endpoint::Endpoint;
 use super::error::{RedisError, if_allowed};
 use super::link::Link;
-use super::sentinel::Members;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -51,7 +50,8 @@ impl Durability {
         }
         self.checked_at = Some(now);
 
-        let warnings = query_warnings(link, &server.members(now))?;
+        let mut warnings = query_warnings(link)?;
+        warnings.extend(server.group_faults(now).iter().map(ToString::to_string));
         let is_reminder_due = self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
         if !warnings.is_empty() && (is_reminder_due || warnings != self.warnings) {
             for warning in &warnings {
@@ -67,7 +67,7 @@ impl Durability {
     }
 }
 
-fn query_warnings(link: &mut Link, members: &Members) -> Result<Vec<String>, RedisError> {
+fn query_warnings(link: &mut Link) -> Result<Vec<String>, RedisError> {
     // On a shared server, the user may not be permitted to run `INFO`.
     let info: String = match link.query(&redis::cmd("INFO")) {
         Ok(info) => info,
@@ -80,28 +80,7 @@ fn query_warnings(link: &mut Link, members: &Members) -> Result<Vec<String>, Red
         }
     };
     let config = if_allowed(link.query(redis::cmd("CONFIG").arg("GET").arg("append*")))?;
-    let info = info_fields(&info);
-    Ok([settings_warnings(&info, config.as_ref()), member_warnings(&info, members)].concat())
-}
-
-fn member_warnings(info: &HashMap<&str, &str>, members: &Members) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for address in &members.lost_sentinels {
-        warnings.push(format!(
-            "the Sentinel at {address} is not responding; start it, because only a majority of the Sentinels \
-             can replace the master"
-        ));
-    }
-
-    let connected = info.get("connected_slaves").and_then(|count| count.parse::<usize>().ok());
-    if let Some(connected) = connected.filter(|connected| *connected < members.replica_count) {
-        warnings.push(format!(
-            "the master has only {connected} of its {} replicas; start the others, or run `SENTINEL RESET` on \
-             each Sentinel if you have removed one",
-            members.replica_count
-        ));
-    }
-    warnings
+    Ok(settings_warnings(&info_fields(&info), config.as_ref()))
 }
 
 fn info_fields(info: &str) -> HashMap<&str, &str> {

@@ -1,5 +1,6 @@
 //! [`Endpoint`]: how to reach the redis master, directly or through Sentinels.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use super::connect_error::ConnectError;
 use super::dial::{Dial, Login, ServerKind};
 use super::error::RedisError;
 use super::exchange::run_command;
-use super::sentinel::{Members, SentinelSettings, Sentinels, monitored_masters};
+use super::group_faults::GroupFault;
+use super::sentinel::{SentinelSettings, Sentinels, monitored_masters};
 use super::tls::TlsFiles;
 use crate::StoreError;
 
@@ -95,11 +97,11 @@ impl Endpoint {
         matches!(self.route, Route::Sentinel(_))
     }
 
-    /// Without Sentinels, no members are known.
-    pub(super) fn members(&self, now: Instant) -> Members {
+    /// Without Sentinels, no faults of a group are known.
+    pub(super) fn group_faults(&self, now: Instant) -> BTreeSet<GroupFault> {
         match &self.route {
-            Route::Direct(_) => Members::default(),
-            Route::Sentinel(sentinels) => sentinels.members(now),
+            Route::Direct(_) => BTreeSet::new(),
+            Route::Sentinel(sentinels) => sentinels.faults(now),
         }
     }
 

@@ -12,6 +12,7 @@ mod endpoint;
 pub mod error;
 mod eviction;
 mod exchange;
+mod group_faults;
 mod in_flight;
 mod lease;
 pub mod link;

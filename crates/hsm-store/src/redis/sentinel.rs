@@ -3,7 +3,7 @@
 //! The `redis` crate's own Sentinel client is not used. It queries one Sentinel after another without a
 //! timeout and accepts the first reply, although a partitioned Sentinel still reports the old master.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
@@ -16,6 +16,7 @@ use super::connect_error::ConnectError;
 use super::dial::{Dial, Login, ServerKind};
 use super::error::{RedisError, timed_out, unexpected_reply};
 use super::exchange::run_command;
+use super::group_faults::{self, GroupFault, LastingFaults};
 use super::tls::TlsFiles;
 
 /// How long to wait for the other Sentinels after the first one has reported a master.
@@ -26,8 +27,6 @@ const WAIT_AFTER_MAJORITY: Duration = Duration::from_millis(25);
 /// overrule the report. This matters only after the Sentinels were set up from scratch. Their epochs then
 /// start again, so the old report has the highest epoch.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(30);
-/// A Sentinel counts as lost when its queries have failed for this long. A restart takes less.
-const MAX_FAILING_TIME: Duration = Duration::from_secs(10);
 
 /// The Sentinels, and the name under which they monitor the master.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,9 +42,6 @@ struct Report {
     master: Address,
     /// Sentinel's `config-epoch`, which increases with each failover.
     epoch: u64,
-    /// The replicas that the Sentinel knows, including those that are down (`num-slaves` in
-    /// `addReplySentinelRedisInstance` in redis's `sentinel.c`).
-    replica_count: usize,
     received: Instant,
 }
 
@@ -54,15 +50,7 @@ struct Report {
 struct Peer {
     idle_connection: Option<Connection>,
     last_report: Option<Report>,
-    failing_since: Option<Instant>,
-}
-
-/// The members of a replicated group, according to the last queries of its Sentinels.
-#[derive(Debug, Default)]
-pub(super) struct Members {
-    pub lost_sentinels: Vec<Address>,
-    /// The replicas that should be connected to the master.
-    pub replica_count: usize,
+    faults: LastingFaults,
 }
 
 /// A client for a group of Sentinels.
@@ -100,7 +88,8 @@ impl Sentinels {
             let query = move || {
                 let result = sentinels.refresh_report(index, timeout);
                 if result.is_err() {
-                    sentinels.peer(index).failing_since.get_or_insert_with(Instant::now);
+                    let fault = GroupFault::SentinelSilent(sentinels.settings.addresses[index].to_string());
+                    sentinels.peer(index).faults.update(vec![fault], Instant::now());
                 }
                 drop(sender.send((index, result)));
             };
@@ -117,17 +106,9 @@ impl Sentinels {
         }
     }
 
-    pub(super) fn members(&self, now: Instant) -> Members {
-        let mut members = Members::default();
-        for (index, address) in self.settings.addresses.iter().enumerate() {
-            let peer = self.peer(index);
-            if peer.failing_since.is_some_and(|since| now >= since + MAX_FAILING_TIME) {
-                members.lost_sentinels.push(address.clone());
-            } else if let Some(report) = &peer.last_report {
-                members.replica_count = members.replica_count.max(report.replica_count);
-            }
-        }
-        members
+    /// Returns the lasting faults that the queries of [`Self::master`] have shown.
+    pub(super) fn faults(&self, now: Instant) -> BTreeSet<GroupFault> {
+        (0..self.peers.len()).flat_map(|index| self.peer(index).faults.at(now)).collect()
     }
 
     /// Queries one Sentinel and stores its report.
@@ -164,15 +145,19 @@ impl Sentinels {
         connection.set_read_timeout(Some(timeout)).map_err(RedisError::from)?;
         connection.set_write_timeout(Some(timeout)).map_err(RedisError::from)?;
         let name = &self.settings.master;
-        let report = match read_report(&mut connection, name) {
+        let (report, flags) = match read_report(&mut connection, name) {
             Err(RedisError::Refused(reply)) if reply.contains("No such master") => {
                 let masters = monitored_masters(&mut connection);
                 return Err(ConnectError::UnknownMaster { name: name.clone(), masters });
             }
             report => report?,
         };
-        *self.peer(index) =
-            Peer { idle_connection: Some(connection), last_report: Some(report), failing_since: None };
+        let faults = group_faults::read(&mut connection, &self.settings.addresses[index], name, &flags)?;
+
+        let mut peer = self.peer(index);
+        peer.faults.update(faults, report.received);
+        peer.idle_connection = Some(connection);
+        peer.last_report = Some(report);
         Ok(())
     }
 }
@@ -223,20 +208,20 @@ fn wait_for_reports(
     }
 }
 
-/// Asks one Sentinel for the master's epoch and address.
+/// Asks one Sentinel for the master's epoch and address. Also returns the master's flags.
 ///
 /// During a failover, `SENTINEL MASTER` returns the new epoch with the old address. Only
 /// `GET-MASTER-ADDR-BY-NAME` returns the promoted replica (`sentinelGetCurrentMasterAddress` in redis's
 /// `sentinel.c`). The epoch is read first, so that a new epoch is never paired with an old address.
-fn read_report(connection: &mut Connection, name: &str) -> Result<Report, RedisError> {
-    let fields: HashMap<String, String> =
+fn read_report(connection: &mut Connection, name: &str) -> Result<(Report, String), RedisError> {
+    let mut fields: HashMap<String, String> =
         run_command(connection, redis::cmd("SENTINEL").arg("MASTER").arg(name))?;
     let epoch = fields.get("config-epoch").and_then(|epoch| epoch.parse().ok());
     let epoch = epoch.ok_or_else(|| unexpected_reply("SENTINEL MASTER returned no config-epoch"))?;
-    let replica_count = fields.get("num-slaves").and_then(|count| count.parse().ok()).unwrap_or(0);
     let (host, port) =
         run_command(connection, redis::cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(name))?;
-    Ok(Report { master: Address::Tcp { host, port }, epoch, replica_count, received: Instant::now() })
+    let report = Report { master: Address::Tcp { host, port }, epoch, received: Instant::now() };
+    Ok((report, fields.remove("flags").unwrap_or_default()))
 }
 
 /// Returns the report with the highest epoch, and the first of those in a tie.
@@ -275,7 +260,6 @@ mod tests {
             let report = |&(port, epoch, age): &(u16, u64, u64)| Report {
                 master: Address::new("h", port),
                 epoch,
-                replica_count: 0,
                 received: now - Duration::from_secs(age),
             };
             let all: Vec<_> = reports.iter().map(report).collect();
