@@ -15,6 +15,13 @@ pub(crate) const PERIODS: &[(&str, &str)] = &[
 ];
 pub(crate) const ANY_TIME: &str = "any";
 
+/// Returns the shortest of `PERIODS` that includes a deletion of this age, with an hour left to confirm.
+pub(crate) fn period_for(age_seconds: u64) -> &'static str {
+    let periods = PERIODS.iter().filter_map(|(value, _)| Some((value.parse::<u64>().ok()?, *value)));
+    let long_enough = periods.filter(|(seconds, _)| *seconds > age_seconds.saturating_add(3600));
+    long_enough.min().map_or(ANY_TIME, |(_, value)| value)
+}
+
 /// Returns a sentence about the result. The sentence contains no file path, because it is stored in the event
 /// history, which users with the role viewer can read.
 pub(crate) fn summary(result: &UndeleteResult) -> String {
@@ -49,4 +56,17 @@ pub(crate) fn unlisted_note(result: &UndeleteResult) -> Option<String> {
     let total = result.undeleted.files + result.directories + result.failed;
     let unlisted = total.saturating_sub(result.files.len() as u64);
     if unlisted > 0 { Some(format!("Further paths that are not listed: {unlisted}")) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_period_includes_the_deletion() {
+        for (hours, period) in [(0, "86400"), (23, "604800"), (72, "604800"), (240, "2592000"), (720, "any")]
+        {
+            assert_eq!(period_for(hours * 3600), period, "{hours}");
+        }
+    }
 }

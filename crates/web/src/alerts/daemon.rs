@@ -29,6 +29,7 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
         if let Some(status) = &daemon.status {
             alerts.extend(status.alerts.iter().map(|reported| convert(site, &about, status, reported)));
             alerts.extend(absent_movers(&about, status, &daemon.absent_movers));
+            alerts.extend(daemon.without_movers_since.and_then(|since| no_movers(&about, status, since)));
         }
         found.extend(alerts.into_iter().map(|alert| alert.with_file_systems([name.as_str()])));
     }
@@ -57,12 +58,28 @@ fn absent_movers(about: &AlertSubject<'_>, status: &ApiStatus, absent: &BTreeMap
             .alert(Fault::MoverUnavailable, &format!("absent {id}"), format!("mover {id} is disconnected"))
             .with_since(*since)
             .with_advice(
-                "If you have retired the mover, restart the web UI to forget it. Otherwise, run on its host:",
+                "If you have retired the mover, restart the web UI once the HSM page no longer lists it. \
+                 Otherwise, run on its host:",
             )
             .with_command("systemctl status 'coordinatool*mover@*'");
         found.push(alert);
     }
     found
+}
+
+/// The daemon itself reports a lack of movers only while a request waits.
+fn no_movers(about: &AlertSubject<'_>, status: &ApiStatus, since: u64) -> Option<Alert> {
+    let is_reported = status.alerts.iter().any(|alert| alert.common.kind == AlertKind::NoMover);
+    if is_reported || seconds(status.now).saturating_sub(since) < MAX_ABSENCE_SECONDS {
+        return None;
+    }
+
+    let alert = about
+        .alert(Fault::NoMover, "no movers", "no mover is connected, so the next restore will wait")
+        .with_since(since)
+        .with_advice("On the movers' hosts, run:")
+        .with_command("systemctl status 'coordinatool*mover@*'");
+    Some(alert)
 }
 
 fn convert(site: &Site, about: &AlertSubject<'_>, status: &ApiStatus, reported: &ApiAlert) -> Alert {
@@ -111,7 +128,7 @@ mod tests {
     use super::*;
 
     /// `polls` has the time of each poll, and the state in which it finds the mover.
-    fn has_alert_after(polls: &[(i64, &str)]) -> bool {
+    fn has_alert_after(kind: Fault, polls: &[(i64, &str)]) -> bool {
         let mut site = Site::default();
         for (time, state) in polls {
             let mover = Mover {
@@ -127,7 +144,7 @@ mod tests {
             let daemon = site.daemons.entry("hsm1".into()).or_default();
             *daemon = daemon.responding(status.into(), [].into());
         }
-        find(&site).iter().any(|alert| alert.kind == Fault::MoverUnavailable)
+        find(&site).iter().any(|alert| alert.kind == kind)
     }
 
     #[test]
@@ -140,7 +157,13 @@ mod tests {
             (&[(0, "away"), (9000, "unlisted"), (9001, "connected")], false),
             (&[(0, "connected"), (10, "drained"), (20, "unlisted"), (9000, "unlisted")], false),
         ] {
-            assert_eq!(has_alert_after(polls), expected, "{polls:?}");
+            assert_eq!(has_alert_after(Fault::MoverUnavailable, polls), expected, "{polls:?}");
         }
+    }
+
+    #[test]
+    fn a_daemon_without_any_mover_raises_an_alert_even_if_none_was_ever_seen() {
+        assert!(has_alert_after(Fault::NoMover, &[(0, "unlisted"), (300, "unlisted")]));
+        assert!(!has_alert_after(Fault::NoMover, &[(0, "unlisted"), (9, "connected"), (300, "unlisted")]));
     }
 }

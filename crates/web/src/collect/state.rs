@@ -163,6 +163,7 @@ impl SharedState {
         let mut alerts = rules::find(&site);
         events.extend(records.ledger.update(&mut alerts, site.is_complete(), time::now()));
         planned::mark(&mut alerts, &site, &records.schedule, time::now());
+        alerts.sort_by_key(|alert| !alert.state().counts());
         if !events.is_empty() {
             needs_refresh = true;
             let error = records.save_events_and_alerts(events).err();

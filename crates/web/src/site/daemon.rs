@@ -33,6 +33,8 @@ pub(crate) struct Daemon {
     /// Since when each mover has been disconnected, by the daemon's clock. The daemon itself forgets a mover after
     /// `client_grace_ms`.
     pub absent_movers: BTreeMap<String, u64>,
+    /// Since when the daemon has listed no mover at all.
+    pub without_movers_since: Option<u64>,
 }
 
 impl Daemon {
@@ -51,7 +53,13 @@ impl Daemon {
             absent_movers.remove(&mover.id);
         }
 
-        Self { connection: ConnectionState::Responding, status: Some(status), failed, absent_movers }
+        let without_movers_since = if status.movers.iter().any(|mover| mover.is_mover) {
+            None
+        } else {
+            self.without_movers_since.or(Some(seconds(status.now)))
+        };
+        let connection = ConnectionState::Responding;
+        Self { connection, status: Some(status), failed, absent_movers, without_movers_since }
     }
 
     /// Returns the state after a failed poll, which keeps the last known data.

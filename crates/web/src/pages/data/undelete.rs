@@ -12,7 +12,8 @@ use crate::actions::{self, Action, ActionScope};
 use crate::pages::cell::Cell;
 use crate::pages::parts::{DASH, get_form};
 use crate::pages::{Page, View};
-use crate::undelete::{summary, unlisted_note};
+use crate::time;
+use crate::undelete::{period_for, summary, unlisted_note};
 use crate::units::Unit;
 
 pub(crate) fn form(view: &View<'_>, deleted: &io::Result<DirectoryListing>) -> Option<Page> {
@@ -56,7 +57,8 @@ fn deleted_files(view: &View<'_>, engine_address: &str, listing: &DirectoryListi
             cells.push(Cell::actions(html! {
                 @if let Some(path) = &entry.path {
                     @let url = actions::url(engine_address, ActionScope::Deleted, path, "undelete");
-                    a.button href=(url) aria-label={ "Bring back " (entry.name) } { "Bring back" }
+                    @let age = entry.deleted.map_or(0, |at| time::now().saturating_sub(unix_time(at)));
+                    a.button href=(url.with("value", period_for(age))) aria-label={ "Bring back " (entry.name) } { "Bring back" }
                 }
             }));
             cells
