@@ -30,6 +30,7 @@ class Host:
         self.root = self.disk / "root"
         self.init_file = Path(f"/run/init-{name}")
         self.machine: threading.Thread | None = None
+        self.cgroup: Path | None = None
         self.must_halt = False
         # Held during a power action.
         self.lock = threading.Lock()
@@ -129,6 +130,12 @@ class Host:
         if self.machine:
             self.machine.join()
 
+    def set_frozen(self, is_frozen: bool) -> None:
+        """Suspends or resumes all processes of this boot. The kernel still acknowledges their packets."""
+        # systemd-nspawn stays outside of `payload`, so that it can end the container.
+        if self.cgroup and (self.cgroup / "payload").exists():
+            (self.cgroup / "payload/cgroup.freeze").write_text(str(int(is_frozen)))
+
     def wait_booted(self) -> None:
         deadline = time.monotonic() + BOOT_TIMEOUT_SECONDS
         while self.run("systemctl is-system-running --wait").stdout.strip() not in ("running", "degraded"):
@@ -171,6 +178,7 @@ class Host:
         logs.mkdir(exist_ok=True)
         cgroup = Path(f"/sys/fs/cgroup/{self.name}-{time.monotonic_ns()}")
         cgroup.mkdir()
+        self.cgroup = cgroup
 
         options = [
             f"--directory={self.root}",

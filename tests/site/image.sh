@@ -13,7 +13,7 @@ packages=(
 	systemd systemd-sysv dbus firewalld openssh-client openssh-server sudo netbase iproute2 procps
 	redis-server redis-sentinel etcd-server
 	python3-pexpect python3-pycurl # for fence_ipmilan
-	curl faketime less nano openssl sqlite3
+	curl faketime less nano openssl rsync sqlite3
 )
 # shellcheck disable=SC2016 # These are apt's placeholders.
 mirror=$(apt-get indextargets --format '$(CODENAME) $(REPO_URI)' | sed -n 's/^bookworm //p' | head -n 1)

@@ -6,8 +6,11 @@ and the packages are installed, but nothing is configured. These files appear in
 
     ready                  exists when all hosts have booted
     on HOST [COMMAND]      runs a command or a shell on a host
+    inside COMMAND...      runs a command in the lab's namespaces, but on no host
     switch ACTION HOST...  switches the power on or off. `unplug` also stops the BMC, and `reinstall`
-                           erases the disk and boots a new system with the packages
+                           erases the disk and boots a new system with the packages. `freeze` and `thaw`
+                           suspend and resume a host
+    switch reformat        replaces the embedded Lustre with an empty one; unmount it on all hosts first
     logs/HOST              the host's journal, for `journalctl -D`
     logs/setup.log         the output of each `ctool setup` that a scenario has run
 """
@@ -40,13 +43,15 @@ MIN_INOTIFY_INSTANCES = 1024
 class Lab:
     """Runs as process 1 of the lab's namespaces."""
 
-    def __init__(self, directory: Path, image: Path) -> None:
+    def __init__(self, directory: Path, image: Path, archive_bytes: int | None) -> None:
         # The hosts' disks are in /run. An overlay needs a file system that is no overlay itself.
         for path in ("/run", "/srv", "/mnt"):
             run("mount", "-t", "tmpfs", "tmpfs", path)
         run("mount", "-t", "cgroup2", "cgroup2", "/sys/fs/cgroup")
         LAB.mkdir()
         run("mount", "--bind", directory, LAB)
+        if archive_bytes:
+            serve_archive(archive_bytes)
         ip("link add switch up type bridge")
         self.hosts = {name: Host(name, image, lustre.on_halt) for name in layout.HOSTS}
 
@@ -66,7 +71,10 @@ class Lab:
 
     def serve(self, request: Path, action: str, names: list[str]) -> None:
         try:
-            self.switch_all(action, names)
+            if action == "reformat":
+                lustre.reformat()
+            else:
+                self.switch_all(action, names)
         except (RuntimeError, OSError, subprocess.CalledProcessError) as error:
             request.with_suffix(".failed").write_text(f"{error}\n")
         else:
@@ -80,7 +88,9 @@ class Lab:
         with host.lock:
             with open(LAB / "power-actions", "a", encoding="utf-8") as actions:
                 actions.write(f"{time.time()} {host.name} {action}\n")
-            if action != "on":
+            if action in ("freeze", "thaw"):
+                host.set_frozen(action == "freeze")
+            elif action != "on":
                 host.power_off()
             if action == "unplug":
                 host.set_state("unplugged")
@@ -94,6 +104,19 @@ class Lab:
                 host.power_on()
                 host.wait_booted()
                 install_packages(host)
+
+
+def serve_archive(size: int) -> None:
+    """Makes the archive a small file system behind a FUSE server. It hangs while that process is stopped."""
+    disk = Path("/run/archive-disk")
+    disk.mkdir()
+    run("mount", "-t", "tmpfs", "-o", f"size={size},mode=755", "tmpfs", disk)
+    server = subprocess.Popen(["bindfs", "-f", "-o", "attr_timeout=0,entry_timeout=0", disk, LAB / "archive"])
+    while not (LAB / "archive").is_mount():
+        if server.poll() is not None:
+            sys.exit("bindfs has exited")
+        time.sleep(0.02)
+    (LAB / "archive-server.pid").write_text(str(server.pid))
 
 
 def install_packages(host: Host) -> None:
@@ -123,6 +146,7 @@ def write_commands(directory: Path, pid: int) -> None:
     """`pid` is the parent of the lab's process 1."""
     namespaces = f"--mount=/proc/{pid}/ns/mnt --pid=/proc/{pid}/ns/pid_for_children"
     commands = {
+        "inside": f"nsenter {namespaces}",
         "on": f"nsenter {namespaces} {SCRIPTS}/enter.sh",
         "switch": f"env LAB={directory} {SCRIPTS}/files/all/usr/local/bin/power",
     }
@@ -155,11 +179,12 @@ def remove_cgroup(cgroup: Path) -> None:
 
 @contextlib.contextmanager
 def running(
-    directory: Path, programs: Path, build: Path, packages: dict[str, Path]
+    directory: Path, programs: Path, build: Path, packages: dict[str, Path], archive_bytes: int | None = None
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Runs the lab in an empty directory, and enters the block when all hosts have booted.
 
     `build` is the result of prepare.sh. Each directory of `packages` appears in the lab under its key.
+    With `archive_bytes`, the archive can fill up and hang; see `serve_archive`.
     """
     # Services that do not run as root must be able to enter it.
     os.umask(0o022)
@@ -175,6 +200,8 @@ def running(
     in_cgroup = ["sh", "-c", 'echo $$ > "$0/cgroup.procs" && exec "$@"', cgroup]
     isolate = ["unshare", "--cgroup", "--mount-proc", "--net", "--pid", "--fork", "--kill-child"]
     inside = [sys.executable, "-B", __file__, directory, "--build", build, "--inside"]
+    if archive_bytes:
+        inside.append(f"--archive-bytes={archive_bytes}")
     command = ["setpriv", "--pdeathsig", "KILL", *in_cgroup, *isolate, *inside]
     process = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
     try:
@@ -219,13 +246,17 @@ def main() -> None:
     parser.add_argument("directory", metavar="DIR", type=Path, help="a directory that does not exist yet")
     add_options(parser)
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument(
+        "--archive-bytes", type=int, help="the size of an archive that can hang; needs bindfs"
+    )
     options = parser.parse_args()
     directory = options.directory.resolve()
     if options.inside:
-        return Lab(directory, options.build / "image").run()
+        return Lab(directory, options.build / "image", options.archive_bytes).run()
 
     exit_on_sigterm()
-    with running(directory, options.programs, options.build, packages_of_build(options.build)) as process:
+    packages = packages_of_build(options.build)
+    with running(directory, options.programs, options.build, packages, options.archive_bytes) as process:
         print("The site is ready.", flush=True)
         process.wait()
 

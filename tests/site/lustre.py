@@ -13,6 +13,8 @@ from layout import LAB
 
 MDT = f"{layout.FSNAME}-MDT0000"
 PARAMETER_INTERVAL_SECONDS = 1.0
+# Held while the embedded Lustre's directory is replaced.
+DIRECTORY_LOCK = threading.Lock()
 
 
 def start() -> None:
@@ -32,12 +34,24 @@ def start_embedded_lustre() -> None:
     ]
     # The server sees the clients' files below this path.
     options.append(f"--mount={layout.MOUNT}")
-    with open(LAB / "logs/lustre.log", "wb") as log:
+    with open(LAB / "logs/lustre.log", "ab") as log:
         server = subprocess.Popen([LAB / "programs/lustre-sim", "serve", *options], stdout=log, stderr=log)
     while not ready.exists():
         if server.poll() is not None:
             sys.exit("the embedded Lustre has exited; see logs/lustre.log")
         time.sleep(0.02)
+
+
+def reformat() -> None:
+    """Keeps the old files in `lustre.old`. The mock servers have no file data, and stay as they are."""
+    with DIRECTORY_LOCK:
+        run(LAB / "programs/lustre-sim", "-C", LAB / "lustre", "shutdown")
+        while subprocess.run(["mountpoint", "-q", layout.MOUNT], check=False).returncode == 0:
+            time.sleep(0.1)
+        (LAB / "lustre").rename(LAB / "lustre.old")
+        (LAB / "lustre").mkdir()
+        (LAB / "lustre-ready").unlink(missing_ok=True)
+        start_embedded_lustre()
 
 
 def create_servers() -> None:
@@ -88,7 +102,8 @@ def publish_parameters() -> None:
     names = ["hsm_control", "hsm.max_requests", "hsm.active_request_timeout", "hsm.loop_period"]
     names += ["hsm.active_requests", "hsm.actions", "hsm.agents"]
     while True:
-        output = subprocess.run(query, cwd=lustre, capture_output=True, text=True, check=False).stdout
+        with DIRECTORY_LOCK:
+            output = subprocess.run(query, cwd=lustre, capture_output=True, text=True, check=False).stdout
         parts = re.split(rf"^mdt\.{MDT}\.([\w.]+)=", output, flags=re.MULTILINE)
         values = dict(zip(parts[1::2], parts[2::2]))
         for name in names:
