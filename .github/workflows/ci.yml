@@ -60,7 +60,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [seeds, mutations, stress, lustre-versions, site, upgrade, released, packages, rhel8, release, features, rustdoc, oldest-rust]
+        job: [seeds, mutations, stress, lustre-versions, site, soak, upgrade, released, packages, rhel8, release, features, rustdoc, oldest-rust]
     uses: ./.github/workflows/job.yml
     with:
       name: long-${{ matrix.job }}

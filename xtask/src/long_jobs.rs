@@ -29,6 +29,7 @@ pub const LONG_JOBS: &[LongJob] = &[
             tests/run.sh --test hsm registration:: adoption:: handover:: takeovers::; done",
     },
     LongJob { name: "site", script: "tests/demo_site.sh --full" },
+    LongJob { name: "soak", script: "tests/soak.sh" },
     LongJob { name: "upgrade", script: "tests/upgrade.sh" },
     LongJob { name: "released", script: "tests/released/run.sh" },
     LongJob { name: "packages", script: "tests/packages.sh; tests/fresh_host.sh target/packages-dev" },
