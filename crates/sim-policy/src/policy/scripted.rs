@@ -278,6 +278,7 @@ fn a_hard_link_of_a_revived_file_does_not_prove_its_deletion() {
     world.work_for(10, is_reader);
     world.work_for(10, |role| role == Role::Indexer);
 
+    world.work_for(10, is_reader);
     world.site().lose_deletion();
     world.work_for(20, is_reader);
     let hard_link = Link { parent: ROOT, name: b"link".into() };
