@@ -17,6 +17,8 @@ pub struct Workload {
     pub dispatching: bool,
     /// The archives that are paused or unavailable on all their movers.
     pub paused_archives: Vec<u32>,
+    /// Those of `paused_archives` that would try an archive request now. Only such a request ends a pause.
+    pub archives_awaiting_trial: Vec<u32>,
     pub queued: Counts,
     pub running: Counts,
     /// The lowest `hsm.max_requests` of the MDTs whose settings the daemon has read.

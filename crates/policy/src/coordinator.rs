@@ -95,6 +95,7 @@ impl Coordinator for DaemonClient {
         Ok(Load {
             dispatching: workload.dispatching,
             paused_archives: workload.paused_archives.into_iter().map(ArchiveId).collect(),
+            archives_awaiting_trial: workload.archives_awaiting_trial.into_iter().map(ArchiveId).collect(),
             background_requests: queued.archive + queued.remove + running.archive + running.remove,
             // The daemon may have read the settings of only some MDTs.
             mdt_limit: workload.max_requests.into_iter().chain(self.configured_mdt_limit).min(),

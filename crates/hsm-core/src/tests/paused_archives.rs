@@ -100,6 +100,27 @@ fn a_request_that_is_being_cancelled_can_show_that_the_archive_is_full() {
 }
 
 #[test]
+fn a_pause_without_waiting_requests_asks_the_policy_engine_for_a_trial() {
+    let mut s = Session::with_mover(config());
+    s.runs(archive(1, ""));
+    s.lustre(vec![cancel(1)]);
+    s.done(1, 1, 1, ENOSPC);
+    s.recv(1, EACH);
+    let archives = |s: &Session| {
+        let workload = s.core.workload().unwrap();
+        (workload.paused_archives, workload.archives_awaiting_trial)
+    };
+
+    assert_eq!(archives(&s), (vec![1], vec![]));
+    s.pass(MINUTE);
+    assert_eq!(archives(&s), (vec![1], vec![1]));
+
+    assert_eq!(cookies(&s.lustre(vec![archive(2, "")]), 1), [2]);
+    s.done(1, 2, 2, 0);
+    assert_eq!(archives(&s), (vec![], vec![]));
+}
+
+#[test]
 fn a_request_that_the_mdt_has_forgotten_can_show_that_the_archive_is_full() {
     let mut s = Session::with_mover(with_keepalives());
     s.runs(archive(1, ""));

@@ -52,8 +52,11 @@ impl Inspector<'_> {
         }
 
         // `whole` means that no mover can write to the archive.
-        let pauses = self.movers_view.paused_archives(self.cx).into_iter().filter(|pause| pause.whole);
-        let mut paused: BTreeSet<u32> = pauses.map(|pause| pause.archive_id).collect();
+        let mut pauses = self.movers_view.paused_archives(self.cx);
+        pauses.retain(|pause| pause.whole);
+        let mut paused: BTreeSet<u32> = pauses.iter().map(|pause| pause.archive_id).collect();
+        let due = pauses.iter().filter(|pause| pause.until.is_none()).map(|pause| pause.archive_id);
+        let archives_awaiting_trial = due.filter(|&id| usable.iter().any(|mover| mover.serves(id))).collect();
 
         // If a destination (a directory or a bucket) is unavailable, a mover stops serving the archive ids of
         // that destination. The mover reports the destination, but not the ids. So after such a report, count
@@ -68,6 +71,7 @@ impl Inspector<'_> {
         Workload {
             dispatching: self.cx.effective_lock() == Lock::Unlocked && !usable.is_empty(),
             paused_archives: paused.into_iter().collect(),
+            archives_awaiting_trial,
             queued: queued.into(),
             running: running.into(),
             history_size: self.cx.config.history_size as u64,

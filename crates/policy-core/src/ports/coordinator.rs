@@ -17,6 +17,8 @@ pub struct Load {
     pub dispatching: bool,
     /// Archives that are paused or unavailable.
     pub paused_archives: Vec<ArchiveId>,
+    /// The paused archives that need an archive request, because only a successful one ends their pause.
+    pub archives_awaiting_trial: Vec<ArchiveId>,
     /// Queued and running archive and remove requests, whoever submitted them.
     pub background_requests: u64,
     /// The lowest `hsm.max_requests` of the MDTs, if known. An MDT at this limit delays restores.
@@ -28,6 +30,12 @@ impl Load {
     /// archive is paused.
     pub fn is_paused(&self, archive: ArchiveId) -> bool {
         self.paused_archives.iter().any(|paused| *paused == archive || archive == ArchiveId::UNSPECIFIED)
+    }
+
+    /// Like [`Self::is_paused`], for an archive request.
+    pub fn refuses_copies(&self, archive: ArchiveId) -> bool {
+        let mut closed = self.paused_archives.iter().filter(|id| !self.archives_awaiting_trial.contains(id));
+        closed.any(|closed| *closed == archive || archive == ArchiveId::UNSPECIFIED)
     }
 }
 
@@ -74,4 +82,20 @@ pub enum RequestResult {
     Failed(String),
     /// The MDT no longer has the request. The daemon has submitted a new one if the file still needs it.
     Forgotten,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trial_opens_a_paused_archive_only_for_archive_requests() {
+        let archive = ArchiveId(2);
+        let paused = Load { paused_archives: vec![archive], ..Load::default() };
+        let due = Load { archives_awaiting_trial: vec![archive], ..paused.clone() };
+
+        for id in [archive, ArchiveId::UNSPECIFIED] {
+            assert!(paused.refuses_copies(id) && !due.refuses_copies(id) && due.is_paused(id));
+        }
+    }
 }

@@ -80,7 +80,7 @@ impl Requests {
         if !load.dispatching {
             return Err(Blocked::NotDispatching);
         }
-        if matches!(rule.action, Action::Archive { archive, .. } if load.is_paused(archive)) {
+        if matches!(rule.action, Action::Archive { archive, .. } if load.refuses_copies(archive)) {
             return Err(Blocked::ArchivePaused);
         }
 
@@ -247,7 +247,7 @@ fn prepare_archive_requests(
         // The MDT refuses another archive id for a file that has a copy (`mdt_hsm_is_action_compat`).
         let hsm = file.attributes.hsm;
         let archive = if hsm.may_have_copy() { hsm.archive } else { rule_archive };
-        if load.is_paused(archive) {
+        if load.refuses_copies(archive) {
             results.postpone(&candidate, Blocked::ArchivePaused);
             continue;
         }

@@ -148,6 +148,7 @@ impl Coordinator for Thread<'_> {
             let load = Load {
                 dispatching: !daemon.is_locked,
                 paused_archives: daemon.paused_archive.into_iter().collect(),
+                archives_awaiting_trial: Vec::new(),
                 background_requests: daemon.pending.iter().filter(|request| request.is_delivered).count()
                     as u64,
                 mdt_limit: site.scenario.mdt_limit,
