@@ -439,6 +439,30 @@ fn the_alert_of_a_fenced_host_shows_whether_automatic_fencing_is_disabled() {
 }
 
 #[test]
+fn the_alert_of_a_fenced_host_clears_after_the_window_only_if_the_host_is_back() {
+    let window = Duration::from_secs(600);
+    for (attempts, returns, is_cleared) in [
+        (FenceAttempts::Within { count: 3, window }, true, true),
+        (FenceAttempts::Within { count: 3, window }, false, false),
+        (FenceAttempts::OnceUntilReset, true, false),
+    ] {
+        let mut config = pair();
+        config.settings.fence_attempts = attempts;
+        let mut harness = Harness::at_home(config);
+        harness.crash("h1");
+        harness.runs_on("h0", "h0");
+        if returns {
+            harness.boot("h1");
+        }
+
+        harness.run(window / 2);
+        assert!(harness.has_alert(AlertKind::HostFenced, "h1"));
+        harness.run(window);
+        assert_eq!(harness.has_alert(AlertKind::HostFenced, "h1"), !is_cleared, "{attempts:?} {returns}");
+    }
+}
+
+#[test]
 fn the_events_of_a_failover_have_the_silence_and_the_reason_for_the_fencing() {
     let mut harness = Harness::at_home(pair());
     harness.host("h1").silent = true;

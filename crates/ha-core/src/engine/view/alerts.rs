@@ -199,7 +199,7 @@ impl View<'_> {
             .runs()
             .get(id)
             .is_some_and(|run| run.may_power_off() && !self.is_retry_postponed(now, id, run));
-        if self.is_fenced(id) && !is_fencing {
+        if self.is_fenced(id) && !is_fencing && !(host.is_up() && self.have_fencings_expired(now, id)) {
             alerts.push(self.fenced_alert(now, id, host));
         }
 

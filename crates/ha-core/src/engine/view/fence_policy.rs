@@ -352,6 +352,15 @@ impl View<'_> {
         }
     }
 
+    /// Returns true if all fencings of a host were automatic, have succeeded in the end, and have left the window of
+    /// `fence_attempts`. A reset would then change nothing.
+    pub(crate) fn have_fencings_expired(&self, now: Now, host: &HostId) -> bool {
+        let FenceAttempts::Within { window, .. } = self.config.settings.fence_attempts else { return false };
+        self.fencings_within(now, host, window) == 0
+            && self.attempts_to_power_off(host).all(|attempt| attempt.automatic)
+            && self.last_fence_error(host).is_none()
+    }
+
     /// Returns how often a host was fenced automatically within the last `window`.
     pub(crate) fn fencings_within(&self, now: Now, host: &HostId, window: Duration) -> usize {
         let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
