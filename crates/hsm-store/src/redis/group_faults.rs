@@ -26,7 +26,7 @@ impl fmt::Display for GroupFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SentinelSilent(address) => {
-                write!(f, "the Sentinel at {address} is not responding; start it")
+                write!(f, "the Sentinel at {address} does not respond, or does not monitor the master")
             }
             Self::SentinelWithoutMaster(address) => write!(
                 f,
