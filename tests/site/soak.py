@@ -48,11 +48,6 @@ def apply_settings(site: Site) -> None:
 
 
 def set_up(site: Site, copytool: Path, libraries: list[Path]) -> None:
-    # The observers warn about the mock's `zpool` for good, and these servers have ldiskfs.
-    for root in site.lab.glob("site/hosts/*"):
-        (root / "bin/zpool").unlink()
-        shutil.rmtree(root / "proc/spl")
-
     site.run(
         "mds1",
         "lctl set_param -P mdt.*.hsm_control=enabled mdt.*.hsm.max_requests=1000 mdt.*.hsm.loop_period=1",
