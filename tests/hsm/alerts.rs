@@ -59,15 +59,21 @@ fn missing_copy_raises_the_first_alert_until_acknowledged() {
 fn mover_without_its_archive_is_quarantined_and_fails_no_restore() {
     let bed = Testbed::start("seen-unmounted");
     let daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
-    let _good = MoverSettings::new(&bed, "good", 1).start(&bed);
+    let mut good = MoverSettings::new(&bed, "good", 1).start(&bed);
     let files = FileSet::create(&bed, 0..12);
     files.archive(&Request::archive(1));
     files.wait_archived();
     files.wait_ended();
     files.release();
-    let _bad = MoverSettings::new(&bed, "bad", 2).own_archive(&bed).start(&bed);
+    let bad = MoverSettings::new(&bed, "bad", 2).own_archive(&bed).start(&bed);
     daemon.wait_mover("bad");
+
+    // Otherwise the good mover can take so many requests that the bad one misses too few copies.
+    good.freeze();
     files.restore(&Request::default());
+    bed.wait("the bad mover has missed three copies", || bad.log().matches(": ended with").count() >= 3);
+    good.signal(rustix::process::Signal::CONT);
+
     files.wait_restored();
     files.check_contents();
     files.wait_ended();
