@@ -71,7 +71,8 @@ fn mover_without_its_archive_is_quarantined_and_fails_no_restore() {
     // Otherwise the good mover can take so many requests that the bad one misses too few copies.
     good.freeze();
     files.restore(&Request::default());
-    bed.wait("the bad mover has missed three copies", || bad.log().matches(": ended with").count() >= 3);
+    let misses = || bad.journal().iter().filter(|step| step.step == "ended").count();
+    bed.wait("the bad mover has missed three copies", || misses() >= 3);
     good.signal(rustix::process::Signal::CONT);
 
     files.wait_restored();

@@ -186,8 +186,10 @@ fn a_copytool_that_has_unregistered_gets_no_restore_and_begins_no_remove() {
     gate.close();
     files.part(2..3).archive(&Request::archive(1));
     wait_step(&bed, &leaving, "begun", "ARCHIVE", 3);
+    let lists_before = leaving.log().matches(": list of ").count();
     files.part(1..2).remove(&Request::default());
     bed.wait("the remove is dispatched", || daemon.status()["running_remove"] == 1);
+    bed.wait("the copytool has queued it", || leaving.log().matches(": list of ").count() > lists_before);
     leaving.signal(Signal::TERM);
     bed.wait("the daemon has noticed", || !bed.alerts("mover_away").is_empty());
 
