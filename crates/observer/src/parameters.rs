@@ -31,7 +31,8 @@ impl Parameters {
     }
 
     /// Returns the sorted entries of a parameter directory, such as `obdfilter` or
-    /// `mdt/testfs0-MDT0000/exports`. The result is empty if the directory does not exist.
+    /// `mdt/testfs0-MDT0000/exports`. The result is empty if the directory does not exist. It omits the devices that
+    /// are still being set up.
     pub fn names(&self, directory: &str) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         for root in &self.roots {
@@ -41,7 +42,25 @@ impl Parameters {
                 Err(error) => self.note_read_error(&path, &error),
             }
         }
+
+        // This comes after the listing, because a device is attached before its directory appears.
+        let lists_devices = !directory.contains('/');
+        if lists_devices && !names.is_empty() {
+            self.remove_unfinished_devices(&mut names);
+        }
         names
+    }
+
+    /// Lustre creates the files of a device before the device is complete. In 2.15, a read of `osp/NAME/active` at that
+    /// moment dereferences a null pointer in the kernel (`active_show`, lustre/osp/lproc_osp.c). That crashes the server, or
+    /// makes the next unmount of the MDT hang.
+    fn remove_unfinished_devices(&self, names: &mut BTreeSet<String>) {
+        // A line is `INDEX STATUS TYPE NAME UUID USERS` (`obd_device_list_seq_show`, obdclass/obd_sysfs.c).
+        for line in self.text("devices").unwrap_or_default().lines() {
+            if let [_, "AT" | "--", _, name, ..] = line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+                names.remove(name);
+            }
+        }
     }
 
     /// Records an error, because a listing that ends early would make mounted targets look unmounted. Skips
@@ -124,6 +143,20 @@ impl Parameters {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_device_that_is_still_being_set_up_is_not_listed() {
+        let root = tempfile::tempdir().unwrap();
+        let lustre = root.path().join("sys/fs/lustre");
+        let mut devices = String::new();
+        for (index, status) in ["UP", "AT", "IN", "--", "ST"].into_iter().enumerate() {
+            fs::create_dir_all(lustre.join(format!("osp/peer{index}"))).unwrap();
+            devices += &format!("  {index} {status} osp peer{index} uuid 4\n");
+        }
+        fs::write(lustre.join("devices"), devices).unwrap();
+
+        assert_eq!(Vec::from_iter(Parameters::below(root.path()).names("osp")), ["peer0", "peer2", "peer4"]);
+    }
 
     /// Only Lustre returns ENOENT for a file that exists, so the test injects the error.
     #[test]
