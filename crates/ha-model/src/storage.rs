@@ -21,8 +21,8 @@ const POOL_PART_PARAMETERS: [&str; 3] = ["name", "image", "volume"];
 /// `target` is not storage.
 const SHARED_DEVICE_KINDS: [&str; 3] = ["heartbeat/sfex", "heartbeat/ICP", "heartbeat/symlink"];
 /// Network file systems, which any number of hosts may mount (`CLUSTERSAFE` in `heartbeat/Filesystem` 4.12).
-const NETWORK_FILE_SYSTEMS: [&str; 9] =
-    ["nfs", "nfs4", "efs", "smbfs", "cifs", "glusterfs", "ceph", "cvfs", "lustre"];
+/// That list also has `lustre`, although it is the type of both clients and targets.
+const NETWORK_FILE_SYSTEMS: [&str; 8] = ["nfs", "nfs4", "efs", "smbfs", "cifs", "glusterfs", "ceph", "cvfs"];
 
 /// Returns the device that a resource uses: a block device (`/dev/mapper/ost0`, `UUID=...`) or a ZFS dataset
 /// (`tank/ost0`).
@@ -47,7 +47,7 @@ pub fn pool(spec: &ResourceSpec) -> Option<&str> {
 pub fn is_remote(spec: &ResourceSpec) -> bool {
     let parameters = &spec.parameters;
     let kind = parameters.get("fstype").is_some_and(|kind| NETWORK_FILE_SYSTEMS.contains(&kind.trim()));
-    // A Lustre target mounts a device, whereas a client mounts `NID:/FSNAME`.
+    // A Lustre client mounts `NID:/FSNAME`. Anything else is a target, such as a label or a dataset.
     let named =
         DEVICE_PARAMETERS.iter().filter_map(|name| parameters.get(*name)).any(|value| names_server(value));
     let local = device(spec).is_some_and(|device| device.starts_with("/dev/"));
@@ -144,6 +144,11 @@ mod tests {
             ("heartbeat/Filesystem", "device: /dev/sdb, directory: /l, fstype: xfs", Some("/dev/sdb")),
         ] {
             check(kind, parameters, (device, None, false));
+        }
+        for target in ["-L fs-OST0000", "LABEL=fs-OST0000", "UUID=12-34", "tank/ost0", "/srv/ost0.img"] {
+            let spec =
+                spec("heartbeat/Filesystem", &format!("device: {target}, directory: /l, fstype: lustre"));
+            assert!(is_target(&spec) && !is_remote(&spec), "{target}");
         }
         check("llnl/zpool", "pool: tank, import_options: -f", (None, Some("tank"), false));
         for remote in [
