@@ -205,8 +205,8 @@ pub enum Goal {
     Empty(HostId),
     /// The resource is running.
     Up { group: GroupId, resource: ResourceId },
-    /// The resource and its dependents are stopped.
-    Down { group: GroupId, resource: ResourceId },
+    /// The resource and its dependents are stopped. `was_located` is true if a host had reported it as active.
+    Down { group: GroupId, resource: ResourceId, was_located: bool },
     /// The attempt to change the host's power has finished. The engine does not poll this goal: the end of
     /// the attempt gives the command its result.
     Power(HostId),

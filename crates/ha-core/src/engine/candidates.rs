@@ -24,6 +24,7 @@ impl Engine {
     /// Updates hosts, resource definitions and candidates from the configuration and the stored state.
     /// Observed resource states are kept.
     pub(super) fn apply_configuration(&mut self, now: Now) {
+        self.keep_decisions_about_renamed_resources();
         self.configure_hosts(now);
         self.configure_resources();
         self.rebuild_resource_indexes();

@@ -59,7 +59,9 @@ impl Engine {
             Goal::On { groups, host } => self.follow_moves(now, groups, host),
             Goal::Empty(host) => self.view().progress_of_emptying(host),
             Goal::Up { group, resource } => self.view().progress_of_start(group, resource),
-            Goal::Down { group, resource } => self.view().progress_of_stop(group, resource),
+            Goal::Down { group, resource, was_located } => {
+                self.view().progress_of_stop(group, resource, *was_located)
+            }
         })
     }
 
@@ -241,7 +243,10 @@ impl View<'_> {
 
     /// Returns the progress of an operator's stop. It is done when no report suggests that the resource is
     /// active on any host, and its children are proven stopped on the connected hosts.
-    fn progress_of_stop(&self, group: &GroupId, resource: &ResourceId) -> Progress {
+    ///
+    /// A resource that was not located before the stop can be active on any host that has not reported, so it needs a
+    /// report from all. The operator may take the success as permission to repair the disk.
+    fn progress_of_stop(&self, group: &GroupId, resource: &ResourceId, was_located: bool) -> Progress {
         let Some((id, definition)) = self.resources.definition_of(resource) else {
             return not_configured(resource);
         };
@@ -257,8 +262,18 @@ impl View<'_> {
         let is_running_or_changing = self.resources.same_resource(id).any(|(other, entry)| {
             (*other == id || !entry.is_configured) && !entry.running_or_changing_on().is_empty()
         });
+        let unreported = definition.candidates.iter().find(|(host, observed)| {
+            !was_located && !self.is_down(host, observed) && !observed.stopped_in_shutdown
+        });
         if !may_be_active && !is_running_or_changing && are_children_down {
-            return done("stopped");
+            return match unreported {
+                None => done("stopped"),
+                Some((host, _)) => Progress::Running {
+                    doing: format!(
+                        "{resource} may be active on {host}; waiting until {host} reports or is known to be off"
+                    ),
+                },
+            };
         }
 
         if !self.is_managed(group) {

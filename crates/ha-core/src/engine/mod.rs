@@ -48,6 +48,7 @@ mod predecessors;
 mod processes;
 mod queries;
 mod reload;
+mod renames;
 mod reports;
 mod same_storage;
 mod service_nodes;

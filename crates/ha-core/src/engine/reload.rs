@@ -43,5 +43,6 @@ impl Engine {
         }
 
         self.reconfigure_fencing(now, &old_config);
+        self.schedule_maintenance(now);
     }
 }

@@ -111,10 +111,13 @@ impl View<'_> {
         } else {
             format!("{target} and its dependents will be stopped and stay stopped until you start them")
         };
+        let definition = self.resources.definition_of(&resource.spec.id);
+        let was_located = definition
+            .is_some_and(|(_, one)| one.candidates.values().any(|observed| observed.may_be_active()));
         Ok(CommandPlan {
             consequences: vec![consequence],
             records: vec![record],
-            goal: Goal::Down { group, resource: resource.spec.id.clone() },
+            goal: Goal::Down { group, resource: resource.spec.id.clone(), was_located },
             ..CommandPlan::new(EventKind::Stop, target)
         })
     }

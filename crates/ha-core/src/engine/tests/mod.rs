@@ -2,6 +2,7 @@
 
 mod absent_hosts;
 mod advice;
+mod blocked_failovers;
 mod bystanders;
 mod clocks;
 mod clones;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use coordinatool_ha_api::command::Progress;
 use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
 use coordinatool_ha_model::command::{Command, DeniedKind};
+use coordinatool_ha_model::fencing::DeviceAnswer;
 
 use super::harness::{Harness, add_group, add_host, pair};
 use crate::engine::LostState;
@@ -39,6 +40,26 @@ fn a_stopped_child_leaves_its_group_partial() {
     harness.submit(start("ost0")).unwrap();
     done(&mut harness);
     harness.runs_on("h1", "h1");
+}
+
+#[test]
+fn a_stop_is_not_done_while_an_unreached_host_may_have_the_resource() {
+    let mut harness = Harness::at_home(pair());
+    // h0 does not respond, but keeps its resources.
+    harness.host("h0").alive = false;
+    harness.device_answers.insert("h0".into(), DeviceAnswer::TimedOut);
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.run(Duration::from_secs(4));
+    harness.submit(stop("pool0")).unwrap();
+    harness.run(Duration::from_secs(30));
+    assert!(harness.hosts["h0"].active.contains("pool0"));
+    assert!(matches!(harness.status().commands[0].progress, Progress::Running { .. }));
+
+    harness.crash("h0");
+    harness.submit(Command::ConfirmOff { host: "h0".into() }).unwrap();
+    harness.until("all commands are done", |harness| {
+        harness.status().commands.iter().all(|command| matches!(command.progress, Progress::Done { .. }))
+    });
 }
 
 #[test]

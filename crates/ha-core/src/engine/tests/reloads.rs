@@ -194,7 +194,7 @@ fn a_removed_host_that_is_silent_needs_a_confirmation() {
     assert!(harness.calls.is_empty() && harness.log.len() == 4);
     assert_eq!(harness.suggestion("pool1"), Some(SuggestedCommand::ConfirmOff { host: "h1".into() }));
     // The removed host is still a candidate after a manager restart.
-    harness.restart(harness.engine.state().clone(), crate::engine::LostState::No);
+    harness.restart(harness.engine.state().clone(), LostState::No);
     harness.run(Duration::from_secs(60));
     assert_eq!(harness.log.len(), 4);
     harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
@@ -274,4 +274,14 @@ fn a_dry_run_changes_nothing() {
     assert_eq!(*harness.engine.state(), before);
     assert!(harness.calls.is_empty());
     assert_eq!(harness.group("pool1").phase, Phase::Running);
+}
+
+#[test]
+fn a_new_member_with_the_name_of_a_stopped_and_removed_group_does_not_stop_its_own_group() {
+    let mut harness = Harness::at_home(pair());
+    let mut state = harness.engine.state().clone();
+    state.groups.entry("ost1".into()).or_default().stopped = true;
+    harness.restart(state, LostState::No);
+    harness.run(Duration::from_secs(30));
+    assert!(harness.is_on("pool1", "h1") && !harness.group("pool1").stopped_by_operator);
 }

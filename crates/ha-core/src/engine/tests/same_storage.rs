@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, load};
 
@@ -194,4 +195,42 @@ fn the_preview_does_not_announce_a_move_of_an_unmanaged_group() {
     assert!(preview.starts_with("a stays on h0"), "{preview}");
     harness.run(MINUTE);
     assert!(harness.log.is_empty(), "{:?}", harness.log);
+}
+
+#[test]
+fn a_renamed_resource_stays_stopped_or_unmanaged() {
+    let commands = || [Command::Stop { target: "a".into() }, Command::Unmanage { group: "a".into() }];
+    for has_restart in [false, true] {
+        let mut harness = two_pairs();
+        for command in commands() {
+            harness.submit(command).unwrap();
+            harness.run(MINUTE);
+        }
+        harness.log.clear();
+
+        let renamed = [("c", TANK, "h0 h1"), ("b", TANK, "h2 h3")];
+        if has_restart {
+            harness.config = cluster(&renamed);
+            restart(&mut harness);
+        } else {
+            assert!(!reload(&mut harness, &renamed).contains("will be started"));
+            harness.run(MINUTE);
+        }
+        assert_eq!(harness.log, [""; 0]);
+        assert!(!harness.group("c").managed && harness.group("c").stopped_by_operator);
+        assert!(harness.group("b").managed);
+    }
+}
+
+#[test]
+fn a_mounted_target_that_the_configuration_has_lost_raises_an_alert() {
+    let target = "kind: lustre/Lustre, parameters: {target: /dev/mapper/ost0, mountpoint: /o}";
+    let mut harness = running(&[("a", target, "h0 h1"), ("b", TANK, "h2 h3")]);
+    harness.config = cluster(&[("b", TANK, "h2 h3")]);
+    restart(&mut harness);
+    assert!(harness.has_alert(AlertKind::TargetNotInService, "a"));
+
+    reload(&mut harness, &[("renamed", target, "h0 h1"), ("b", TANK, "h2 h3")]);
+    harness.run(MINUTE);
+    assert!(!harness.has_alert(AlertKind::TargetNotInService, "a"));
 }

@@ -12,6 +12,7 @@ use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::config::FenceAttempts;
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::state::device_distrust;
+use coordinatool_ha_model::storage;
 
 use super::View;
 use crate::engine::event::LostState;
@@ -19,12 +20,15 @@ use crate::engine::parts::commands::InterruptedMove;
 use crate::engine::parts::groups::GroupEntry;
 use crate::engine::parts::hosts::HostEntry;
 
+/// How long a host may stay unreached without an alert, after a reload or the manager's start.
+const FIRST_CONTACT_NANOS: i64 = 20_000_000_000;
+
 impl View<'_> {
     /// Returns all alerts, the most urgent first.
     pub(crate) fn alerts(&self, now: Now) -> Vec<DetailedAlert> {
         let mut alerts = self.cluster_alerts();
         for (id, host) in self.hosts.iter() {
-            alerts.extend(self.liveness_alert(id, host));
+            alerts.extend(self.liveness_alert(now, id, host));
             alerts.extend(self.fencing_alerts(now, id, host));
             alerts.extend(self.fence_device_alerts(id, host));
             alerts.extend(self.setup_alerts(id, host));
@@ -38,6 +42,7 @@ impl View<'_> {
         alerts.extend(self.multi_mount_alerts());
         alerts.extend(self.service_node_alerts());
         alerts.extend(self.new_target_alerts());
+        alerts.extend(self.unconfigured_target_alerts());
         alerts.extend(self.hsm_alerts(now));
 
         let mut alerts: Vec<_> =
@@ -111,7 +116,7 @@ impl View<'_> {
 
 /// Alerts about hosts.
 impl View<'_> {
-    fn liveness_alert(&self, id: &HostId, host: &HostEntry) -> Option<DetailedAlert> {
+    fn liveness_alert(&self, now: Now, id: &HostId, host: &HostEntry) -> Option<DetailedAlert> {
         let detail = &host.detail;
         let (kind, text, command) = match host.state {
             HostState::Refused if host.has_other_manager => {
@@ -123,6 +128,13 @@ impl View<'_> {
             }
             HostState::AgentDown => {
                 let text = format!("{detail}; {}", self.agent_down_consequence(id));
+                (AlertKind::AgentDown, text, Some(SuggestedCommand::StartAgent))
+            }
+            HostState::Unseen if self.may_act() && is_first_contact_overdue(now, host) => {
+                let text = format!(
+                    "the manager has never reached the host ({detail}); this can keep other hosts' groups from \
+                     failing over, so start the host and its agent, or remove it from the configuration"
+                );
                 (AlertKind::AgentDown, text, Some(SuggestedCommand::StartAgent))
             }
             _ => return None,
@@ -347,6 +359,12 @@ impl View<'_> {
     }
 }
 
+/// A host that boots after its fencing is unseen too, but other alerts cover it.
+fn is_first_contact_overdue(now: Now, host: &HostEntry) -> bool {
+    let is_overdue = now.wall.0.saturating_sub(host.since.0) > FIRST_CONTACT_NANOS;
+    is_overdue && host.config.is_some() && !host.was_registered
+}
+
 fn host_alert(kind: AlertKind, id: &HostId, host: &HostEntry, text: impl Into<String>) -> DetailedAlert {
     DetailedAlert::new(kind, id.as_str(), text, host.since.0)
 }
@@ -431,6 +449,33 @@ impl View<'_> {
                 self.leadership.started_at_wall(),
             );
             alerts.push(alert.with_suggestion(SuggestedCommand::Reload));
+        }
+        alerts
+    }
+
+    /// Returns an alert for each mounted target that the configuration has lost, as with a renamed file in `ha.d`.
+    fn unconfigured_target_alerts(&self) -> Vec<DetailedAlert> {
+        let mut alerts = Vec::new();
+        for (id, definition) in
+            self.resources.iter().filter(|(_, one)| !one.is_configured && storage::is_target(&one.spec))
+        {
+            let Some((host, observed)) =
+                definition.candidates.iter().find(|(_, observed)| observed.is_running())
+            else {
+                continue;
+            };
+            if self.may_act() && self.resources.same_resource(*id).all(|(_, other)| !other.is_configured) {
+                let name = &definition.spec.id;
+                let text = format!(
+                    "{name} is mounted on {host}, but is no longer configured, and will not be restarted or failed over"
+                );
+                alerts.push(DetailedAlert::new(
+                    AlertKind::TargetNotInService,
+                    name.as_str(),
+                    text,
+                    observed.since.0,
+                ));
+            }
         }
         alerts
     }

@@ -1,7 +1,7 @@
 //! Alerts for running groups that have no usable failover host, so that operators can fix this before a
 //! failure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::alert::DetailedAlert;
@@ -35,7 +35,7 @@ impl View<'_> {
     fn expects_failover(&self, group: &Group) -> bool {
         !group.failover.is_empty()
             && group.rules.together_with.is_none()
-            && self.phase(&group.id) == Some(Phase::Running)
+            && matches!(self.phase(&group.id), Some(Phase::Running | Phase::Partial))
             && self.may_act()
             && self.is_managed(&group.id)
     }
@@ -51,11 +51,40 @@ impl View<'_> {
             return Some(failing_probes);
         }
 
+        let silent_hosts = self.silent_former_hosts(group);
+        if !silent_hosts.is_empty() {
+            return Some(silent_hosts);
+        }
+
         let is_not_installed = |observed: &StateOnHost| observed.state == ObservedState::NotInstalled;
         let obstacle = |host| {
             self.can_run_on(now, group, host).err().or_else(|| self.bad_probe(group, host, is_not_installed))
         };
         others().map(obstacle).collect()
+    }
+
+    /// Returns an obstacle for each removed host that can give no proof any more. It has no fence device, so its last
+    /// off-proof cannot be renewed.
+    fn silent_former_hosts(&self, group: &Group) -> Vec<Obstacle> {
+        let definitions = group.members.iter().filter_map(|member| self.resources.definition_of(member));
+        let mut silent = BTreeSet::new();
+        for (id, observed) in definitions.flat_map(|(_, definition)| &definition.candidates) {
+            let Some(host) = self.hosts.get(id).filter(|host| host.config.is_none() && !host.is_up()) else {
+                continue;
+            };
+            let is_proven_off = host.off_proof.as_ref().is_some_and(|off| off.never_expires());
+            if !(is_proven_off || (host.has_left() && observed.stopped_in_shutdown)) {
+                silent.insert(id);
+            }
+        }
+
+        let describe = |host: &HostId| Obstacle::NotConnected {
+            host: host.clone(),
+            detail: format!(
+                "it was removed, but every start waits for it; if it is off, run `ctool ha confirm-off {host}`"
+            ),
+        };
+        silent.into_iter().map(describe).collect()
     }
 
     fn bad_probe(&self, group: &Group, host: &HostId, is_bad: fn(&StateOnHost) -> bool) -> Option<Obstacle> {
