@@ -19,6 +19,8 @@ use coordinatool_system::files::{lock_directory, read_up_to};
 use coordinatool_system::records_file::RecordsFile;
 use tokio::sync::mpsc::UnboundedSender;
 
+use crate::disk_reserve::DiskReserve;
+
 /// The file is compacted when it grows beyond this size, or beyond twice its size after the last compaction
 /// if that is more.
 const MIN_COMPACTION_BYTES: u64 = 1 << 20;
@@ -121,7 +123,8 @@ impl Intents {
     /// Fails if the thread cannot be spawned.
     pub(crate) fn start(self, events: UnboundedSender<Event>) -> io::Result<mpsc::Sender<IntentRecord>> {
         let (sender, records) = mpsc::channel();
-        let writer = Writer { intents: self, events, completed: 0 };
+        let reserve = DiskReserve::open(&self.path.with_extension("reserve"));
+        let writer = Writer { intents: self, reserve, events, completed: 0 };
         std::thread::Builder::new().name("intents".to_owned()).spawn(move || writer.run(&records))?;
         Ok(sender)
     }
@@ -130,6 +133,7 @@ impl Intents {
 /// The state of the writer thread.
 struct Writer {
     intents: Intents,
+    reserve: DiskReserve,
     events: UnboundedSender<Event>,
     /// The number of records that the thread has processed, including those that it failed to store.
     completed: u64,
@@ -145,7 +149,7 @@ impl Writer {
     }
 
     fn store(&mut self, batch: &[IntentRecord]) {
-        match self.intents.append(batch) {
+        match self.reserve.write_with(|| self.intents.append(batch)) {
             // A `Stored` event can report an error only for its last record, so retry the records
             // individually.
             Err(error) if batch.len() > 1 => {

@@ -18,6 +18,7 @@
 
 #![warn(unreachable_pub)]
 
+mod disk_reserve;
 mod exec_in;
 mod host;
 mod in_use;
