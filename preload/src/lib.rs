@@ -45,7 +45,7 @@ use lustreapi_sys::abi::{self, hsm_action_item, hsm_action_list, hsm_extent, hsm
 use lustreapi_sys::ioctl;
 use real::{Ct, Hcp};
 use record::{Kind, Record};
-use restore_size::Shortfall;
+use restore_size::Mismatch;
 
 /// A cookie that matches no request. MDTs count cookies up from the current Unix time in seconds.
 const NO_COOKIE: u64 = u64::MAX;
@@ -517,12 +517,13 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
 
         let is_cancel = attempt.action == abi::HSMA_CANCEL;
         // SAFETY: `hcp` comes from the real begin and has not been freed.
-        let is_short = errval == 0 && !handle.is_unregistered() && unsafe { is_short_restore(&attempt, hcp) };
+        let has_wrong_size =
+            errval == 0 && !handle.is_unregistered() && unsafe { restored_wrong_size(&attempt, hcp) };
         let errval = match errval {
             // A cancel shares its cookie with the cancelled request, so the MDT would treat a successful
             // cancel as that request's success. It would then mark a file as archived that has no copy.
             0 if is_cancel => libc::ECANCELED,
-            0 if is_short => libc::EBADMSG,
+            0 if has_wrong_size => libc::EBADMSG,
             errval => errval,
         };
 
@@ -560,27 +561,27 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
             handle.shared.end_remove(&key);
         }
         handle.drive_connection(NameLookup::Deferred);
-        if is_short { -libc::EBADMSG } else { rc }
+        if has_wrong_size { -libc::EBADMSG } else { rc }
     })
 }
 
-/// Returns whether an attempt is a restore that wrote less than the file's size at release, and logs the
+/// Returns whether an attempt is a restore that did not write the file's size at release, and logs the
 /// sizes if so.
 ///
 /// # Safety
 ///
 /// `hcp` must be the live action handle of `attempt`.
-unsafe fn is_short_restore(attempt: &Attempt, hcp: *const Hcp) -> bool {
+unsafe fn restored_wrong_size(attempt: &Attempt, hcp: *const Hcp) -> bool {
     if attempt.action != abi::HSMA_RESTORE {
         return false;
     }
     let fid = attempt.key.fid;
     // SAFETY: the caller passes a live action, and it is a restore.
-    let shortfall = unsafe { restore_size::shortfall(attempt.handle, fid, hcp) };
-    let Some(Shortfall { released_bytes, restored_bytes }) = shortfall else { return false };
+    let mismatch = unsafe { restore_size::mismatch(attempt.handle, fid, hcp) };
+    let Some(Mismatch { released_bytes, restored_bytes }) = mismatch else { return false };
     let text = format!(
         "restore of {fid} failed: the copy has {restored_bytes} bytes, but the file had {released_bytes} \
-         bytes at its release. The file stays released. To accept the incomplete copy, run `truncate -s \
+         bytes at its release. The file stays released. To accept this copy, run `truncate -s \
          {restored_bytes}` on the file"
     );
     log::line(Level::Error, &text);

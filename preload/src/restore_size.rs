@@ -1,4 +1,4 @@
-//! Detects a restore from a truncated copy before Lustre replaces the released file with it.
+//! Detects a restore from a truncated or outdated copy before Lustre replaces the released file with it.
 //!
 //! Lustre accepts restored data of any size. The size that `stat` shows for a released file is no reference
 //! either: `truncate` changes it at the MDT before it triggers the restore (llite_lib.c `ll_setattr_raw`),
@@ -7,7 +7,8 @@
 //! it LAZY (mdt_som.c `mdt_lsom_update`; the same in Lustre 2.12.9, 2.15.8 and 2.17). Without a STRICT size
 //! nothing is checked.
 //!
-//! A longer copy is accepted: a file in a read-write PCC grows while Lustre regards it as released.
+//! A client with a read-write persistent client cache (PCC) accepts a longer copy, because a file grows in that
+//! cache while Lustre regards it as released.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd};
@@ -18,22 +19,25 @@ use lustreapi_sys::xattr::{SOM_BYTES, strict_size};
 use crate::handle::Handle;
 use crate::real::{self, Hcp};
 
-/// The sizes of a restore that wrote too little.
+/// Has a directory for each Lustre mount (lproc_llite.c `lprocfs_llite_obd_vars`).
+const CLIENT_PARAMETERS: &str = "/sys/kernel/debug/lustre/llite";
+
+/// The sizes of a restore that wrote too little or too much.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Shortfall {
+pub(crate) struct Mismatch {
     /// The size of the file at its release.
     pub released_bytes: u64,
     /// The size of the restored data.
     pub restored_bytes: u64,
 }
 
-/// Returns the sizes if the restored data is shorter than the file was at its release. Returns `None`
+/// Returns the sizes if the restored data does not have the size of the file at its release. Returns `None`
 /// otherwise, or if a size is unknown.
 ///
 /// # Safety
 ///
 /// `hcp` must be a live restore action from the real begin.
-pub(crate) unsafe fn shortfall(handle: &Handle, fid: Fid, hcp: *const Hcp) -> Option<Shortfall> {
+pub(crate) unsafe fn mismatch(handle: &Handle, fid: Fid, hcp: *const Hcp) -> Option<Mismatch> {
     let action_fd = real::action_fd()?;
     // SAFETY: the caller passes a live action.
     let fd = unsafe { action_fd(hcp) };
@@ -44,7 +48,22 @@ pub(crate) unsafe fn shortfall(handle: &Handle, fid: Fid, hcp: *const Hcp) -> Op
     let volatile = unsafe { File::from_raw_fd(fd) };
     let restored_bytes = volatile.metadata().ok()?.len();
     let released_bytes = size_at_release(handle, fid)?;
-    (restored_bytes < released_bytes).then_some(Shortfall { released_bytes, restored_bytes })
+    if restored_bytes == released_bytes || (restored_bytes > released_bytes && has_writable_cache()) {
+        return None;
+    }
+    Some(Mismatch { released_bytes, restored_bytes })
+}
+
+fn has_writable_cache() -> bool {
+    let Ok(mounts) = std::fs::read_dir(CLIENT_PARAMETERS) else { return false };
+    let mut listings =
+        mounts.filter_map(|mount| std::fs::read_to_string(mount.ok()?.path().join("pcc")).ok());
+    listings.any(|listing| lists_writable_cache(&listing))
+}
+
+/// Reads the output of pcc.c `pcc_dataset_dump`. A cache that is only for reading has the `rwid` 0.
+fn lists_writable_cache(listing: &str) -> bool {
+    listing.lines().filter_map(|line| line.trim().strip_prefix("rwid: ")).any(|id| id != "0")
 }
 
 fn size_at_release(handle: &Handle, fid: Fid) -> Option<u64> {
@@ -55,4 +74,21 @@ fn size_at_release(handle: &Handle, fid: Fid) -> Option<u64> {
         libc::fgetxattr(file.as_raw_fd(), c"trusted.som".as_ptr(), som.as_mut_ptr().cast(), som.len())
     };
     strict_size(som.get(..usize::try_from(len).ok()?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::lists_writable_cache;
+
+    #[test]
+    fn only_a_cache_with_an_archive_id_is_writable() {
+        for (listing, expected) in [
+            ("", false),
+            ("/mnt/pcc:\n  rwid: 2\n  flags: 3f\n  autocache: projid={100}\n", true),
+            ("pcc:\n  -\n    pccpath: /mnt/pcc\n    rwid: 2\n    roid: 2\n", true),
+            ("pcc:\n  -\n    pccpath: /mnt/pcc\n    rwid: 0\n    roid: 5\n", false),
+        ] {
+            assert_eq!(lists_writable_cache(listing), expected, "{listing}");
+        }
+    }
 }

@@ -113,6 +113,26 @@ fn a_truncated_copy_is_not_restored_until_its_size_is_accepted() {
     bed.wait("the alert is cleared", || bed.alerts("copy_missing").is_empty());
 }
 
+/// The archive may have been restored from a backup that has a longer version of the file.
+#[test]
+fn a_copy_that_is_too_long_is_not_restored() {
+    let bed = Testbed::start("seen-too-long");
+    let _daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
+    let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
+    let files = FileSet::create(&bed, 0..1);
+    files.archive(&Request::archive(1));
+    files.wait_archived();
+    files.wait_ended();
+    files.release();
+
+    let copy = std::fs::read_dir(mover.archive()).unwrap().next().unwrap().unwrap().path();
+    std::fs::write(copy, "an older and longer version").unwrap();
+    files.restore(&Request::default());
+    bed.wait_alert("copy_missing");
+    files.wait_ended();
+    assert_ne!(files.states()[0] & harness::RELEASED, 0);
+}
+
 /// A deleted file needs no copy.
 #[test]
 fn failed_restore_of_a_deleted_file_is_not_data_loss() {
