@@ -2,6 +2,7 @@
 
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::action::KINDS;
 use coordinatool_hsm_protocol::report::MoverReport;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -100,6 +101,14 @@ pub struct Mover {
 }
 
 impl Mover {
+    /// Returns whether the mover may get requests for the action with this name, if it has none running.
+    pub fn accepts(&self, action: &str) -> bool {
+        let kind = KINDS.iter().find(|kind| kind.action().name() == action);
+        let is_limited_to_zero =
+            self.limit == Some(0) || kind.is_some_and(|kind| self.most[kind.array_index()] == Some(0));
+        self.connected && !self.drained && self.quarantined.is_none() && !is_limited_to_zero
+    }
+
     /// Returns the mover's state as one word. Conditions that block work take precedence.
     pub fn state(&self) -> &'static str {
         if !self.connected {

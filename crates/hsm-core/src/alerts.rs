@@ -1,5 +1,7 @@
 //! Derives alerts from the state of the coordinator and its store.
 
+use std::collections::BTreeSet;
+
 use coordinatool_alert::Severity;
 use coordinatool_alert::Severity::{Critical, Warning};
 use coordinatool_base::time::Wall;
@@ -10,7 +12,7 @@ use coordinatool_hsm_api::{
 };
 use coordinatool_hsm_protocol::action::Action;
 
-use crate::{OverdueRestores, StalledMover, UnresponsiveMover};
+use crate::{OverdueRestores, StalledMover, StuckMover, UnresponsiveMover};
 
 const NANOS_PER_MILLI: i64 = 1_000_000;
 /// The subject of an alert that is not about one object.
@@ -149,6 +151,8 @@ fn no_mover(class: &ClassLoad, movers: &[Mover]) -> Option<HsmAlert> {
         "no connected mover serves this archive"
     } else if serving.iter().all(|mover| mover.drained || mover.quarantined.is_some()) {
         "every mover that serves this archive is drained or in quarantine"
+    } else if !serving.iter().any(|mover| mover.accepts(&class.action)) {
+        "every available mover of this archive has the limit 0 for this action"
     } else {
         return None;
     };
@@ -361,6 +365,39 @@ pub fn stalled_mover(mover: &StalledMover) -> HsmAlert {
     alert::new(Critical, AlertKind::MoverUnresponsive, id, text, Some(ListMovers))
 }
 
+/// Returns the alert for a mover that responds, but completes nothing.
+pub fn stuck_mover(mover: &StuckMover) -> HsmAlert {
+    let text = format!(
+        "mover {} is running {}, but has completed none for {} seconds. Unless the files are that large, its \
+         archive hangs, and these requests can keep the MDT from sending restores. Check the archive, and restart \
+         the mover",
+        mover.id,
+        plural(mover.running.into(), &format!("{} request", mover.action)),
+        mover.timeout.as_secs()
+    );
+    let subject = format!("{} {}", mover.id, mover.action);
+    alert::new(Warning, AlertKind::MoverStuck, &subject, text, Some(ListMovers))
+}
+
+/// Returns an alert for each archive id that a mover serves, but whose requests the MDTs never send to the daemon
+/// (`mdt_hsm_find_best_agent`). An empty list stands for all ids.
+pub fn unregistered_archives(registered: &[u32], movers: &[Mover]) -> Vec<HsmAlert> {
+    if registered.is_empty() {
+        return Vec::new();
+    }
+
+    let served = movers.iter().filter(|mover| mover.connected).flat_map(|mover| &mover.archive_ids);
+    let ids: BTreeSet<u32> = served.copied().filter(|id| !registered.contains(id)).collect();
+    let describe = |id: u32| {
+        let text = format!(
+            "a mover serves archive {id}, but the daemon has not registered that id, so its requests wait at the \
+             MDTs. Add it to the daemon's `archive_id`, and restart the daemon"
+        );
+        alert::new(Warning, AlertKind::ArchiveNotRegistered, &id.to_string(), text, NO_ACTION)
+    };
+    ids.into_iter().map(describe).collect()
+}
+
 /// Returns the alert about restores that Lustre alone would have ended by now, if there are any.
 pub fn overdue_restores(overdue: &OverdueRestores) -> Option<HsmAlert> {
     if overdue.count == 0 {
@@ -469,6 +506,9 @@ mod tests {
             [AlertKind::NoMover, AlertKind::Quarantined]
         );
         assert_eq!(kinds(|movers, _, _| movers.clear()), [AlertKind::NoMover]);
+        assert_eq!(kinds(|movers, _, _| movers[0].limit = Some(0)), [AlertKind::NoMover]);
+        assert_eq!(kinds(|movers, _, _| movers[0].most = [None, None, Some(0)]), [AlertKind::NoMover]);
+        assert_eq!(kinds(|movers, _, _| movers[0].most = [Some(0), Some(0), None]), []);
         assert_eq!(kinds(|_, top, _| top.classes[0].archive_id = 0), []);
         assert_eq!(kinds(|_, _, counters| counters.ending = 2), [AlertKind::PendingEnds]);
         let away = |movers: &mut Vec<Mover>, top: &mut Top, _: &mut Counters| {
@@ -476,6 +516,18 @@ mod tests {
             top.classes.clear();
         };
         assert_eq!(kinds(away), [AlertKind::MoverAway]);
+    }
+
+    #[test]
+    fn an_archive_id_that_only_a_mover_lists_raises_an_alert() {
+        let mover = |ids: &[u32]| Mover { connected: true, archive_ids: ids.into(), ..Mover::default() };
+        let movers = [mover(&[1, 2]), mover(&[2]), mover(&[]), Mover { connected: false, ..mover(&[3]) }];
+        for (registered, expected) in
+            [(&[1][..], &["archive_not_registered/2"][..]), (&[1, 2], &[]), (&[], &[])]
+        {
+            let alerts = unregistered_archives(registered, &movers);
+            assert_eq!(alerts.iter().map(|alert| alert.id.as_str()).collect::<Vec<_>>(), expected);
+        }
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub mod views;
 pub use config::{HsmConfig, limits};
 pub use coordinator::Coordinator;
 pub use counters::Counters;
-pub use dispatch::movers::{StalledMover, UnresponsiveMover};
+pub use dispatch::movers::{StalledMover, StuckMover, UnresponsiveMover};
 pub use dispatch::{NoEligibleMover, NoEligibleMover as Stranded};
 pub use effect::{Effect, Effects};
 pub use event::{ConnId, Event};

@@ -39,6 +39,11 @@ alert_kinds! {
         RecallLimit = "recall_limit";
         /// Restores have taken longer than the MDT's `active_request_timeout`, and do not wait for a recall.
         RestoreOverdue = "restore_overdue";
+        /// A mover has completed none of its archive or remove requests for the MDT's `active_request_timeout`.
+        /// The subject is `MOVER ACTION`.
+        MoverStuck = "mover_stuck";
+        /// A mover serves an archive id that the daemon has not registered. The subject is the archive id.
+        ArchiveNotRegistered = "archive_not_registered";
         /// A setting of an MDT may prevent the delivery of requests.
         MdtSettings = "mdt_settings";
         /// The MDTs have requests that they have not delivered.

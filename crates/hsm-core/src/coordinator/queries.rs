@@ -13,7 +13,7 @@ use super::Coordinator;
 use super::timers::CoordinatorTimer;
 use crate::counters::Counters;
 use crate::dispatch::NoEligibleMover;
-use crate::dispatch::movers::{RefusedMover, StalledMover, UnresponsiveMover};
+use crate::dispatch::movers::{RefusedMover, StalledMover, StuckMover, UnresponsiveMover};
 use crate::mdt::{FailedRequest, MissingCopies, OverdueRestores};
 use crate::ops;
 use crate::recalls::RecallSummary;
@@ -92,6 +92,16 @@ impl Coordinator {
     /// Returns the movers that keep their ARCHIVEs and REMOVEs although their lease has expired.
     pub fn stalled_movers(&self) -> Vec<StalledMover> {
         self.dispatch.movers.view().stalled_movers()
+    }
+
+    /// Returns the movers that have completed none of their ARCHIVEs or REMOVEs for a long time.
+    pub fn stuck_movers(&self, now: Now) -> Vec<StuckMover> {
+        self.dispatch.movers.view().stuck_movers(now.mono, self.cx.request_timeout())
+    }
+
+    /// Returns the archive ids that the daemon registers with the MDTs; empty for all.
+    pub fn registered_archive_ids(&self) -> &[u32] {
+        &self.cx.config.archive_ids
     }
 
     /// Returns the restores that have taken longer than the MDT's `active_request_timeout`.

@@ -164,6 +164,26 @@ fn a_stalled_request_does_not_count_against_a_limit() {
     assert_eq!(cookies(&s.pass(LONG), 2), RESTORE_ONLY);
 }
 
+#[test]
+fn a_mover_is_stuck_if_none_of_its_archives_completes_within_the_timeout() {
+    let mut s = Session::with_mover(HsmConfig { request_timeout: Duration::from_secs(3600), ..config() });
+    let stuck = |s: &Session| {
+        s.core.stuck_movers(s.now).iter().map(|one| (one.action, one.running)).collect::<Vec<_>>()
+    };
+    s.pass(10_000);
+    s.runs(archive(1, ""));
+    s.runs(archive(2, ""));
+    s.runs(restore(3, ""));
+    s.pass(3600);
+    assert_eq!(stuck(&s), []);
+
+    s.done(1, 3, 3, 0);
+    s.pass(1);
+    assert_eq!(stuck(&s), [(Action::Archive, 2)]);
+    s.done(1, 1, 1, 0);
+    assert_eq!(stuck(&s), []);
+}
+
 /// The MDT can then time them out, as it would without this daemon, and give their slots to other requests.
 #[test]
 fn stalled_requests_get_no_keepalives() {

@@ -121,6 +121,30 @@ fn a_pause_without_waiting_requests_asks_the_policy_engine_for_a_trial() {
 }
 
 #[test]
+fn a_pause_ends_if_no_request_comes_for_its_trial() {
+    for has_inconclusive_trial in [false, true] {
+        let mut s = Session::with_mover(config());
+        s.runs(archive(1, ""));
+        s.lustre(vec![cancel(1)]);
+        s.done(1, 1, 1, ENOSPC);
+        s.recv(1, EACH);
+        s.pass(MINUTE);
+        if has_inconclusive_trial {
+            assert_eq!(cookies(&s.lustre(vec![archive(2, "")]), 1), [2]);
+            s.lustre(vec![cancel(2)]);
+            s.done(1, 2, 2, ECANCELED);
+            s.pass(MINUTE);
+        }
+
+        s.pass(2 * MINUTE - 1);
+        assert_eq!(paused(&s).errno, ENOSPC);
+        s.pass(1);
+        assert_eq!(s.core.paused_archives(), []);
+        assert!(!notes(&s).contains_key("paused/1"));
+    }
+}
+
+#[test]
 fn a_request_that_the_mdt_has_forgotten_can_show_that_the_archive_is_full() {
     let mut s = Session::with_mover(with_keepalives());
     s.runs(archive(1, ""));

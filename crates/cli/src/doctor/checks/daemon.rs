@@ -198,6 +198,8 @@ fn problem_and_fix(mover: &Mover) -> Option<(&'static str, String)> {
         Some(("drained", format!("run `ctool mover undrain {id}`")))
     } else if mover.quarantined.is_some() {
         Some(("quarantined", format!("read the log of {id}, then run `ctool mover unquarantine {id}`")))
+    } else if mover.limit == Some(0) {
+        Some(("limited to 0 requests", format!("raise its limit with `ctool mover limit {id} NUMBER`")))
     } else {
         None
     }

@@ -18,6 +18,7 @@ mod registry;
 mod sessions;
 mod silence;
 mod slow_start;
+mod stuck;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,6 +44,7 @@ use rustc_hash::FxHashMap;
 pub(super) use sessions::MIN_BUFFER_BYTES;
 pub(crate) use sessions::{AcceptedEhlo, EHLO_TWICE, Peer, RecvReply};
 pub use silence::UnresponsiveMover;
+pub use stuck::StuckMover;
 
 use crate::collections::{Deadlines, Interned, RATE_WINDOW, Slab};
 use crate::context::Context;
@@ -161,6 +163,9 @@ impl Movers {
         let entry = self.entries.at_mut(mover);
         cx.table.link(&mut entry.active, Handle::NONE, handle);
         let kind = cx.table.at(handle).kind;
+        if entry.running[kind.array_index()] == 0 {
+            entry.last_progress[kind.array_index()] = cx.now.mono;
+        }
         entry.running[kind.array_index()] += 1;
         if kind == Kind::Archive {
             self.archive_started(cx, mover);
@@ -191,7 +196,9 @@ impl Movers {
     /// Counts a completed request that was not cancelled.
     pub(crate) fn count_done(&mut self, cx: &mut Context, mover: MoverId, kind: Kind) {
         cx.counts.done[kind.array_index()] += 1;
-        self.entries.at_mut(mover).done[kind.array_index()] += 1;
+        let entry = self.entries.at_mut(mover);
+        entry.done[kind.array_index()] += 1;
+        entry.last_progress[kind.array_index()] = cx.now.mono;
     }
 
     /// Handles an expired timer. Call it again after a [`MoverTimerResult::Policy`], because more results can

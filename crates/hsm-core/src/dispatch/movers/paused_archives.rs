@@ -5,7 +5,7 @@
 //! errors point to the archive therefore gets only single trial ARCHIVEs for that archive. The wait between
 //! the trials grows. Movers that can write continue, since the fault may be local to one mover, such as a
 //! missing mount. If no mover can write, the whole archive is paused. The failed requests are resubmitted.
-//! Restores and removes are not affected.
+//! Restores and removes are not affected. A pause also ends if no request comes for its trial.
 //!
 //! Sources for the error codes: `lhsmtool_posix` fails an ARCHIVE with the errno of the first `open`, `write`
 //! or `fsync` that fails (lhsmtool_posix.c `ct_archive`). phobos returns ENOSPC when no medium has free space
@@ -71,6 +71,8 @@ struct Pause {
     failed_trials: u32,
     /// When the next trial is allowed. `None` means that every mover in `movers` may start a trial now.
     next_trial_at: Option<Mono>,
+    /// When the pause ends, unless a trial starts before.
+    expires_at: Option<Mono>,
     /// The trial request that is running, or `NONE`.
     trial: Handle,
     movers: BTreeMap<Box<str>, PausedMover>,
@@ -92,6 +94,7 @@ impl Pause {
     fn block_until_next_trial(&mut self, now: Mono, first: Duration) {
         let time = first.saturating_mul(1 << self.failed_trials.min(20)).min(MAX_PAUSE.max(first));
         self.next_trial_at = Some(now + time);
+        self.expires_at = None;
         self.movers.values_mut().for_each(|failed| failed.may_try = false);
     }
 
@@ -109,19 +112,22 @@ impl Pause {
     /// Allows a trial for all movers that have failed to write to the archive. The first to request work runs
     /// the trial.
     fn open(&mut self) {
-        self.next_trial_at = None;
         self.movers.values_mut().for_each(|failed| failed.may_try = true);
     }
 
     /// Allows a trial for the mover whose last trial is oldest, and for the other movers shortly afterwards.
-    fn allow_trials_in_turn(&mut self, now: Mono) {
+    fn allow_trials_in_turn(&mut self, now: Mono, idle_limit: Duration) {
         let has_several_movers = self.movers.len() > 1;
         match self.movers.values_mut().min_by_key(|failed| failed.tried) {
             Some(first) if has_several_movers && !first.may_try => {
                 first.may_try = true;
                 self.next_trial_at = Some(now + TRIAL_HEAD_START);
             }
-            _ => self.open(),
+            _ => {
+                self.open();
+                self.next_trial_at = None;
+                self.expires_at = Some(now + idle_limit);
+            }
         }
     }
 }
@@ -299,10 +305,9 @@ impl Movers {
     fn pause_changed(&mut self, archive_id: u32) {
         self.pauses.changed.insert(archive_id);
         self.pauses.review = true;
-        self.timers.arm(
-            MoverTimer::Archives,
-            self.pauses.by_archive.values().filter_map(|pause| pause.next_trial_at).min(),
-        );
+        let pauses = self.pauses.by_archive.values();
+        let next = pauses.filter_map(|pause| pause.next_trial_at.or(pause.expires_at)).min();
+        self.timers.arm(MoverTimer::Archives, next);
     }
 
     /// Recomputes whether healthy movers serve each paused archive, if a review is pending. Returns the
@@ -410,9 +415,13 @@ impl Movers {
     }
 
     /// Allows a trial ARCHIVE for each paused archive whose waiting time is over. If all paused movers of
-    /// such an archive have disconnected, the pause ends without a trial.
+    /// such an archive have disconnected, or if no request comes for the trial, the pause ends without one.
     pub(super) fn allow_due_trials(&mut self, cx: &Context) {
         let now = cx.now.mono;
+        // A request that has failed because of the archive returns after `retry_backoff_ms`.
+        let idle_limit = cx.config.archive_pause.max(cx.config.retry_backoff).saturating_mul(2);
+        self.end_idle_pauses(now, idle_limit);
+
         let connected: BTreeSet<&str> =
             self.connected.values().map(|&mover| &*self.entries.at(mover).id).collect();
         let mut expired = Vec::new();
@@ -421,7 +430,7 @@ impl Movers {
                 // Forget the paused movers that have disconnected. The remaining mover with the oldest last
                 // trial gets a head start for the next trial.
                 pause.movers.retain(|name, _| connected.contains(&**name));
-                pause.allow_trials_in_turn(now);
+                pause.allow_trials_in_turn(now, idle_limit);
                 expired.push((archive_id, pause.movers.is_empty()));
             }
         }
@@ -435,6 +444,27 @@ impl Movers {
                 self.end_pause(archive_id);
             } else {
                 self.pause_changed(archive_id);
+            }
+        }
+    }
+
+    /// Without this, the alert would stay and the policy engine would release nothing until some file needs a
+    /// copy. If the archive is still full then, the first error pauses it again.
+    fn end_idle_pauses(&mut self, now: Mono, idle_limit: Duration) {
+        let mut expired = Vec::new();
+        for (&archive_id, pause) in &mut self.pauses.by_archive {
+            if pause.expires_at.is_some_and(|at| at <= now) {
+                pause.expires_at = Some(now + idle_limit);
+                expired.push((archive_id, pause.trial != Handle::NONE));
+            }
+        }
+
+        for (archive_id, has_running_trial) in expired {
+            if has_running_trial {
+                self.pause_changed(archive_id);
+            } else {
+                tracing::info!(archive_id, "resuming the archive: no request has come for a trial");
+                self.end_pause(archive_id);
             }
         }
     }
@@ -500,6 +530,7 @@ impl Movers {
             failure_sequence: 0,
             failed_trials: record.failed_trials,
             next_trial_at: Some(cx.now.mono + left),
+            expires_at: None,
             trial: Handle::NONE,
             movers: record.movers.into_iter().map(|mover| (mover.into(), PausedMover::default())).collect(),
             // This is recomputed when movers connect.

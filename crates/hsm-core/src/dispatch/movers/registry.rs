@@ -63,6 +63,8 @@ pub(crate) struct Mover {
     /// that they would share with that restore.
     pub(super) blocked_archives: BTreeSet<Handle>,
     pub done: [u64; 3],
+    /// For each kind, when a request has last completed, or has started while no other was running.
+    pub(super) last_progress: [Mono; 3],
     /// The mover's completions in the last minute.
     pub pace: Window,
     /// Requests whose cancels have not been sent yet.
