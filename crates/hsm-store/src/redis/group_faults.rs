@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use redis::Connection;
 
 use super::address::Address;
-use super::error::RedisError;
+use super::error::{RedisError, if_allowed};
 use super::exchange::run_command;
 
 /// A restart or a promotion takes less. A Sentinel asks each replica for its state every 10 s
@@ -71,12 +71,9 @@ pub(super) fn read(
     }
 
     // Redis 4 has only this name for the command. An ACL may forbid it, and that must not hide the master.
-    let replicas: Vec<HashMap<String, String>> =
-        match run_command(connection, redis::cmd("SENTINEL").arg("SLAVES").arg(name)) {
-            Err(RedisError::Refused(_)) => Vec::new(),
-            replicas => replicas?,
-        };
-    Ok(replicas.iter().filter_map(fault_of_replica).collect())
+    let replicas: Option<Vec<HashMap<String, String>>> =
+        if_allowed(run_command(connection, redis::cmd("SENTINEL").arg("SLAVES").arg(name)))?;
+    Ok(replicas.iter().flatten().filter_map(fault_of_replica).collect())
 }
 
 /// The fields are those of `addReplySentinelRedisInstance` in redis's `sentinel.c`.

@@ -27,6 +27,8 @@ const WAIT_AFTER_MAJORITY: Duration = Duration::from_millis(25);
 /// overrule the report. This matters only after the Sentinels were set up from scratch. Their epochs then
 /// start again, so the old report has the highest epoch.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(30);
+/// The master is queried several times a second, but only lasting faults are reported.
+const FAULT_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The Sentinels, and the name under which they monitor the master.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +53,8 @@ struct Peer {
     idle_connection: Option<Connection>,
     last_report: Option<Report>,
     faults: LastingFaults,
+    /// When the Sentinel has last listed the faults, unless it has been silent since.
+    faults_read: Option<Instant>,
 }
 
 /// A client for a group of Sentinels.
@@ -89,7 +93,9 @@ impl Sentinels {
                 let result = sentinels.refresh_report(index, timeout);
                 if result.is_err() {
                     let fault = GroupFault::SentinelSilent(sentinels.settings.addresses[index].to_string());
-                    sentinels.peer(index).faults.update(vec![fault], Instant::now());
+                    let mut peer = sentinels.peer(index);
+                    peer.faults.update(vec![fault], Instant::now());
+                    peer.faults_read = None;
                 }
                 drop(sender.send((index, result)));
             };
@@ -152,12 +158,21 @@ impl Sentinels {
             }
             report => report?,
         };
-        let faults = group_faults::read(&mut connection, &self.settings.addresses[index], name, &flags)?;
+        let now = report.received;
+        self.peer(index).last_report = Some(report);
 
-        let mut peer = self.peer(index);
-        peer.faults.update(faults, report.received);
-        peer.idle_connection = Some(connection);
-        peer.last_report = Some(report);
+        let faults_read = self.peer(index).faults_read;
+        if faults_read.is_none_or(|read| now >= read + FAULT_CHECK_INTERVAL) {
+            // The report counts even if this query fails. The next query then opens a new connection.
+            let address = &self.settings.addresses[index];
+            let Ok(faults) = group_faults::read(&mut connection, address, name, &flags) else {
+                return Ok(());
+            };
+            let mut peer = self.peer(index);
+            peer.faults.update(faults, now);
+            peer.faults_read = Some(now);
+        }
+        self.peer(index).idle_connection = Some(connection);
         Ok(())
     }
 }
