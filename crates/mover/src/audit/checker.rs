@@ -16,7 +16,7 @@ use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::file::{HsmFile, read_hsm_file};
 use coordinatool_lustre::mount::Mount;
-use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HS_RELEASED};
 use parking_lot::Mutex;
 
 use super::report::{CopyReport, FileFacts, FileReport, FileState};
@@ -31,6 +31,8 @@ pub(super) struct Checker {
     locations: Locations,
     /// Empty for all archive ids.
     selected_ids: Vec<u32>,
+    /// The question is whether the destinations of `--hsm-root` hold the copies.
+    has_given_destinations: bool,
     depth: Depth,
     pub control: Control,
     /// The open archives, keyed by device number and archive id.
@@ -56,7 +58,14 @@ impl Checker {
         if !rustix::process::geteuid().is_root() {
             print_error("warning: only root can detect an outdated copy that has the right length");
         }
-        Ok(Self { locations, selected_ids: ids.to_vec(), depth, control, archives: Mutex::default() })
+        Ok(Self {
+            locations,
+            selected_ids: ids.to_vec(),
+            has_given_destinations: !options.hsm_root.is_empty(),
+            depth,
+            control,
+            archives: Mutex::default(),
+        })
     }
 
     /// Fails if a destination is invalid.
@@ -132,10 +141,33 @@ impl Checker {
                 print_error(&format!("warning: {}: {error}", path.display()));
             }
 
+            let is_old = |finding: &Finding| {
+                archive.old_destinations().all().any(|old| old.name() == finding.destination)
+            };
+            report.is_in_old_destination = findings.iter().any(is_old);
             report.copies = findings.into_iter().map(CopyReport::from).collect();
             report.state = FileState::of(&report.copies, released);
+            if !report.state.is_problem()
+                && let Some(obstacle) = self.obstacle(file, &report)
+            {
+                report.state = FileState::Unchecked;
+                report.error = Some(obstacle.to_owned());
+            }
         }
         Ok(report)
+    }
+
+    /// Returns why a file must not pass although its copies are good.
+    fn obstacle(&self, file: &HsmFile, report: &FileReport) -> Option<&'static str> {
+        if file.flags & (HS_RELEASED | HS_LOST) == HS_RELEASED | HS_LOST {
+            Some(
+                "the copy is good, but Lustre refuses to restore a file with the flag `lost`; run `lfs hsm_clear --lost`",
+            )
+        } else if self.has_given_destinations && report.is_in_old_destination {
+            Some("the file's only copy is in an `old_destination`, and not in the given destination")
+        } else {
+            None
+        }
     }
 
     fn archive(&self, path: &Path, file: &HsmFile) -> Result<Arc<Archive>> {

@@ -121,6 +121,9 @@ pub(super) struct FileReport {
     #[serde(flatten)]
     pub file: Option<FileFacts>,
     pub copies: Vec<CopyReport>,
+    /// A recovered file that still depends on the archive of an earlier file system.
+    #[serde(skip)]
+    pub is_in_old_destination: bool,
     pub error: Option<String>,
 }
 
@@ -134,7 +137,14 @@ pub(super) struct FileFacts {
 
 impl FileReport {
     pub(super) fn new(path: &Path, state: FileState) -> Self {
-        Self { path: path.display().to_string(), state, file: None, copies: Vec::new(), error: None }
+        Self {
+            path: path.display().to_string(),
+            state,
+            file: None,
+            copies: Vec::new(),
+            is_in_old_destination: false,
+            error: None,
+        }
     }
 
     pub(super) fn unchecked(path: &Path, error: String) -> Self {
@@ -192,12 +202,16 @@ pub(super) struct Totals {
     skipped: u64,
     /// Good files with a copy that another copytool wrote.
     without_checksum: u64,
+    /// Files of any state whose copies are in an `old_destination`.
+    #[serde(default)]
+    in_old_destination: u64,
     /// The size of the good files.
     bytes: u64,
 }
 
 impl Totals {
     pub(super) fn add(&mut self, report: &FileReport) {
+        self.in_old_destination += u64::from(report.is_in_old_destination);
         match report.state {
             FileState::Good => {
                 self.good += 1;
@@ -237,6 +251,10 @@ impl Totals {
 
         let other_states = [
             (self.cold, "cold: no copy is bad, but a restore must wait for a recall"),
+            (
+                self.in_old_destination,
+                "recovered, with no copy outside an `old_destination`; keep that archive",
+            ),
             (self.skipped, "skipped: not archived, dirty or not selected"),
             (self.unchecked, "unchecked: see the errors above"),
             (

@@ -31,6 +31,9 @@ pub trait OldCopies {
 pub struct OldCopy {
     /// The copy belongs to root, or to the user that the storage maps root to. It may lack its file's owner.
     pub has_squashed_owner: bool,
+    /// The copy is in the archive of another copytool, which records no file system. Any file system can have
+    /// written it, because they all use the same FIDs.
+    pub is_of_unknown_file_system: bool,
     pub stored: StoredCopy,
     /// The value of [`crate::file::ORIGIN`] for a file that uses this copy.
     pub origin: Vec<u8>,

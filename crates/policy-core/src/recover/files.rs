@@ -99,7 +99,7 @@ impl Creator<'_> {
         // An original file that still exists in this file system needs no copy.
         let is_own_catalog = self.options.source == Source::CatalogOfTarget;
         if is_own_catalog && names.taken.iter().any(|(_, existing)| existing.fid == entry.fid) {
-            return Ok((Outcome::Present(BTreeSet::new()), entry.attributes.size));
+            return Ok((self.add_names_to_original(entry.fid, &names)?, entry.attributes.size));
         }
 
         match self.plan(entry)? {
@@ -109,6 +109,23 @@ impl Creator<'_> {
             }
             Err(obstacle) => skipped(obstacle),
         }
+    }
+
+    /// Gives a file that has survived its missing hard links back.
+    fn add_names_to_original(&mut self, fid: Fid, names: &Names<'_>) -> Result<Outcome> {
+        let mut shortcomings = BTreeSet::new();
+        if !self.options.dry_run {
+            for path in &names.free {
+                if self.directory_of(path)?.link(fid, paths::split(path).1)? == Creation::NameInUse {
+                    shortcomings.insert(Shortcoming::NamesMissing);
+                }
+            }
+        }
+        Ok(if names.free.is_empty() {
+            Outcome::Present(shortcomings)
+        } else {
+            Outcome::Created(shortcomings)
+        })
     }
 
     /// Looks up each path of a file in the target. A directory that this run has created is not queried.

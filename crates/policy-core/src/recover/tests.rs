@@ -48,6 +48,7 @@ fn copy(second: u64) -> OldCopy {
     let record = CopyRecord::Present { generation, checksum };
     OldCopy {
         has_squashed_owner: false,
+        is_of_unknown_file_system: false,
         stored: StoredCopy { archive: ArchiveId(1), size, record, mtime, uid: 0, gid: 0 },
         origin: Vec::new(),
     }
@@ -123,7 +124,7 @@ fn the_size_and_the_mtime_do_not_prove_that_a_copy_belongs_to_a_file_that_was_ne
         (0, StoredCopy { uid: 7, ..later }, None),
         (0, later, Some(Age::Same)),
     ] {
-        let copy = Some(OldCopy { stored, origin: Vec::new(), has_squashed_owner: false });
+        let copy = Some(OldCopy { stored, ..copy(CATALOGED) });
         let copies = Copies { latest: copy.clone(), restorable: copy };
         let age = chosen(&copied_in(flags), &copies, Latest).map(|(_, age)| age);
         assert_eq!(age, expected, "{flags} {stored:?}");
@@ -137,6 +138,26 @@ fn the_owner_of_a_copy_does_not_count_if_the_storage_has_chosen_it() {
         let copy = Some(OldCopy { has_squashed_owner, ..copy(CATALOGED) });
         let copies = Copies { latest: copy.clone(), restorable: copy };
         assert_eq!(chosen(&of_user, &copies, Latest).map(|(_, age)| age), expected);
+    }
+}
+
+#[test]
+fn a_copy_of_an_unknown_file_system_is_trusted_only_with_the_size_and_the_mtime_of_the_catalog() {
+    for (flags, second, uid, expected) in [
+        (ARCHIVED, CATALOGED, 0, Some(Age::Same)),
+        (ARCHIVED, 50, 0, Some(Age::Unknown)),
+        (ARCHIVED | HS_DIRTY, 50, 0, Some(Age::Unknown)),
+        (ARCHIVED, 200, 0, Some(Age::Unknown)),
+        (0, 200, 0, Some(Age::Unknown)),
+        (ARCHIVED, 50, 7, None),
+        (ARCHIVED, 200, 7, None),
+    ] {
+        let record = CopyRecord::Missing { checksum_of_zeros: 0 };
+        let stored = StoredCopy { record, uid, ..copy(second).stored };
+        let copy = Some(OldCopy { stored, is_of_unknown_file_system: true, ..copy(second) });
+        let copies = Copies { latest: copy.clone(), restorable: copy };
+        let age = chosen(&Attributes { reference: None, ..file(flags) }, &copies, Latest).map(|(_, age)| age);
+        assert_eq!(age, expected, "{flags} {second} {uid}");
     }
 }
 

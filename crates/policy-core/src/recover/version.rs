@@ -37,6 +37,22 @@ pub(super) fn choose(
     file: &Attributes,
     preference: Preference,
 ) -> Result<Option<(OldCopy, Age)>> {
+    let Some((copy, age)) = choose_by_fid(copies, fid, file, preference)? else { return Ok(None) };
+    if !copy.is_of_unknown_file_system || has_size_and_mtime_of(copy.stored, file) {
+        return Ok(Some((copy, age)));
+    }
+
+    // Only the FID suggests that this is another version of the file. Its owner may check it, but must not
+    // get the data of another user.
+    Ok(if copy.stored.uid == file.uid { Some((copy, Age::Unknown)) } else { None })
+}
+
+fn choose_by_fid(
+    copies: &dyn OldCopies,
+    fid: Fid,
+    file: &Attributes,
+    preference: Preference,
+) -> Result<Option<(OldCopy, Age)>> {
     // Usually this is the only lookup.
     let latest = if preference == Preference::OnlyOfCatalog { None } else { copies.latest(fid, file)? };
     if !file.hsm.has(HS_ARCHIVED) && file.reference.is_none() && file.origin().is_none() {

@@ -6,6 +6,7 @@ mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
 use coordinatool_archive::read_back::Evidence;
 use coordinatool_archive::{
@@ -87,11 +88,12 @@ impl Destinations {
     ) -> Result<Option<(ArchiveId, CopyInfo)>> {
         let result = self.newest_copy_matching(fid, id, &Expected::default());
 
-        // Also look for the copy that the origin xattr names. A recovered file has no copy under its own FID
-        // until it is archived again.
-        if result == Ok(None)
+        // A recovered file uses the copy that its origin xattr names, until it is archived again.
+        if let Ok(own) = &result
+            && !own.as_ref().is_some_and(|(_, copy)| is_later_than_state(copy, file))
             && let Some(expected) = referenced_copy(file)
             && expected.origin.is_some()
+            && (own.is_none() || expected.origin_unless_superseded().is_some())
         {
             return self.newest_copy_matching(fid, id, &expected);
         }
@@ -241,13 +243,28 @@ impl Archives for Destinations {
     }
 
     fn rebind(&self, archive: ArchiveId, old: Fid, new: Fid, file: &Attributes) -> Result<()> {
-        let last_state = referenced_copy(file).unwrap_or_default();
+        let mut last_state = referenced_copy(file).unwrap_or_default();
+        if last_state.origin.is_some()
+            && let Ok(Some((_, own))) = self.newest_copy_matching(old, archive, &Expected::default())
+            && is_later_than_state(&own, file)
+        {
+            last_state.origin = None;
+        }
+
         match self.archive(archive)?.rebind_deleted_file(old, new, &last_state, &self.control) {
             // An earlier call has moved the copy.
             Err(error) if error.is_missing_or_damaged() && self.find(new, archive, file)?.is_some() => Ok(()),
             result => result.map_err(archive_error),
         }
     }
+}
+
+/// Returns whether a copy under a deleted file's FID was made after the indexer had last read the file, so that
+/// `file` cannot name it. Any other such copy can be left over from an earlier file with that FID.
+fn is_later_than_state(copy: &CopyInfo, file: &Attributes) -> bool {
+    let Some(version) = copy.version else { return false };
+    let started = Duration::from_nanos(version.generation.0).as_secs().cast_signed();
+    started >= file.ctime.0 || (file.hsm.has(HS_DIRTY) && version.mtime == file.mtime.0)
 }
 
 /// Orders copies by their generation. The copies of other tools have none, and are ordered by their mtime.

@@ -99,23 +99,29 @@ impl KnownDestinations {
         Ok(errors)
     }
 
-    /// Returns the other destinations that hold the same files as `location`, whose owner is `owner`.
+    /// Returns the other destinations of the file system that has written `location`, whose owner is `owner`.
     pub fn siblings_of(
         &self,
         location: &str,
         owner: Option<FileSystemId>,
-    ) -> TextResult<Vec<&dyn Destination>> {
+    ) -> TextResult<Vec<(ArchiveId, &dyn Destination)>> {
         let Some(chosen) = self.lines.iter().find(|line| line.is_for(location)) else {
             return Ok(Vec::new());
         };
         let mut siblings = Vec::new();
-        for line in &self.lines {
-            let is_of_same_archive = (line.id, line.is_old) == (chosen.id, chosen.is_old);
-            if is_of_same_archive && !line.is_for(location) && line.destination.owner()? == owner {
-                siblings.push(&*line.destination);
+        for line in self.lines.iter().filter(|line| line.is_old == chosen.is_old && !line.is_for(location)) {
+            // Without an owner, only the archive id shows that two destinations belong together.
+            if line.destination.owner()? == owner && (owner.is_some() || line.id == chosen.id) {
+                siblings.push((line.id, &*line.destination));
             }
         }
         Ok(siblings)
+    }
+
+    /// Returns the names of the old destinations whose archive id is not one of `ids`.
+    pub fn old_destinations_except(&self, ids: &[ArchiveId]) -> Vec<&str> {
+        let others = self.lines.iter().filter(|line| line.is_old && !ids.contains(&line.id));
+        others.map(|line| line.destination.name()).collect()
     }
 
     /// Returns the copies of the file system `owner`. `chosen` is the destination that the administrator has
@@ -141,7 +147,14 @@ impl KnownDestinations {
             let destinations =
                 OldDestinations::new(locations.map(|one| self.open(one)).collect::<TextResult<_>>()?);
             if destinations.has_archive_of(owner)? {
-                archives.insert(id, destinations);
+                archives.insert(id, OldArchive { owner, destinations });
+            } else if let Attachment::Nothing = attachment {
+                // Another copytool has served this archive id, and has recorded no file system.
+                let old = lines.iter().filter(|line| line.is_old).map(|line| self.open(&line.location));
+                let destinations = OldDestinations::new(old.collect::<TextResult<_>>()?);
+                if destinations.has_archive_of(None)? {
+                    archives.insert(id, OldArchive { owner: None, destinations });
+                }
             }
         }
         Ok(OldArchives { owner, archives, attachment })
@@ -161,8 +174,14 @@ pub struct OldArchives {
     owner: Option<FileSystemId>,
     /// The old destinations by archive id. The entry for the unspecified id serves all ids that have no entry
     /// of their own.
-    archives: BTreeMap<ArchiveId, OldDestinations>,
+    archives: BTreeMap<ArchiveId, OldArchive>,
     attachment: Attachment,
+}
+
+struct OldArchive {
+    /// The file system that these destinations name.
+    owner: Option<FileSystemId>,
+    destinations: OldDestinations,
 }
 
 type FoundCopy = Option<(Option<FileSystemId>, CopyInfo)>;
@@ -174,34 +193,47 @@ impl OldArchives {
 
     /// Fails if a destination has become unavailable.
     pub fn probe(&self) -> Result<()> {
-        let mut destinations = self.archives.values().flat_map(OldDestinations::all);
+        let mut destinations = self.archives.values().flat_map(|archive| archive.destinations.all());
         destinations.try_for_each(|destination| destination.probe(Adopt::Never)).map_err(archive_error)
+    }
+
+    /// Returns whether `archive` can have a copy of `file`. A file with a reference or an origin was served by
+    /// our mover, which writes only to destinations that name their file system.
+    fn may_hold(&self, archive: &OldArchive, file: &Attributes) -> bool {
+        archive.owner == self.owner || (file.reference.is_none() && file.origin().is_none())
     }
 
     /// Searches the file's archive, or all archives if the file has never had one.
     fn find(
         &self,
-        id: ArchiveId,
-        search: impl Fn(&OldDestinations) -> coordinatool_archive::Result<FoundCopy>,
+        file: &Attributes,
+        search: impl Fn(&OldArchive) -> coordinatool_archive::Result<FoundCopy>,
     ) -> Result<Option<OldCopy>> {
+        let id = file.hsm.archive;
         let mut archives = Vec::new();
         if id == ArchiveId::UNSPECIFIED {
-            archives.extend(self.archives.iter().map(|(id, archive)| (DEFAULT_ARCHIVE.max(*id), archive)));
+            let candidates = self.archives.iter().filter(|(_, archive)| self.may_hold(archive, file));
+            archives.extend(candidates.map(|(id, archive)| (DEFAULT_ARCHIVE.max(*id), archive)));
         } else {
             let archive = self.archives.get(&id).or(self.archives.get(&ArchiveId::UNSPECIFIED));
+            let archive = archive.filter(|archive| self.may_hold(archive, file));
             archives.push((id, archive.ok_or_else(|| no_destination(id))?));
         }
 
         for (id, archive) in archives {
-            if let Some((owner, copy)) = search(archive).map_err(archive_error)? {
-                let origin = Origin::of_copy(owner, &copy).to_string().into_bytes();
+            let Some((owner, copy)) = search(archive).map_err(archive_error)? else { continue };
 
-                // Storage that refuses every chown leaves the copies to root, or to the user that root is mapped to.
-                let uid = copy.attributes.uid;
-                let has_squashed_owner =
-                    uid == 0 || archive.all().any(|destination| destination.squashed_uid() == Ok(Some(uid)));
-                return Ok(Some(OldCopy { stored: stored_copy(id, &copy), origin, has_squashed_owner }));
-            }
+            // Storage that refuses every chown leaves the copies to root, or to the user that root is mapped to.
+            let uid = copy.attributes.uid;
+            let mut destinations = archive.destinations.all();
+            let has_squashed_owner =
+                uid == 0 || destinations.any(|destination| destination.squashed_uid() == Ok(Some(uid)));
+            return Ok(Some(OldCopy {
+                has_squashed_owner,
+                is_of_unknown_file_system: archive.owner != self.owner,
+                stored: stored_copy(id, &copy),
+                origin: Origin::of_copy(owner, &copy).to_string().into_bytes(),
+            }));
         }
         Ok(None)
     }
@@ -209,8 +241,8 @@ impl OldArchives {
 
 impl OldCopies for OldArchives {
     fn latest(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>> {
-        self.find(file.hsm.archive, |archive| {
-            Ok(archive.latest_copy(self.owner, fid)?.map(|copy| (self.owner, copy)))
+        self.find(file, |OldArchive { owner, destinations }| {
+            Ok(destinations.latest_copy(*owner, fid)?.map(|copy| (*owner, copy)))
         })
     }
 
@@ -225,7 +257,7 @@ impl OldCopies for OldArchives {
             origin: file.origin().and_then(Origin::parse),
             inode: None,
         };
-        self.find(file.hsm.archive, |archive| archive.restorable_copy(self.owner, fid, &expected))
+        self.find(file, |archive| archive.destinations.restorable_copy(archive.owner, fid, &expected))
     }
 
     fn attach(&self, copy: &OldCopy, placeholder: Fid) -> Result<()> {
@@ -261,7 +293,7 @@ impl OldCopies for OldArchives {
 
 fn no_destination(ArchiveId(id): ArchiveId) -> Error {
     Error::Archive(format!(
-        "no available destination has the copies of archive {id}; add `old_destination {id} LOCATION` to \
-         coordinatool.conf"
+        "coordinatool.conf names no available destination of this file's file system for archive {id}; add or \
+         correct the line `old_destination {id} LOCATION`"
     ))
 }

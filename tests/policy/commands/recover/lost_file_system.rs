@@ -3,12 +3,14 @@
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use coordinatool_archive::posix::MARKER;
 use harness::s3::S3Server;
-use harness::{Settings, Testbed};
+use harness::{MoverSettings, Settings, Testbed};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, getxattr, mknodat, setxattr};
+use rustix::process::Signal;
 
 use super::{CATALOGS, Site, USER, archive_of, attributes_below, copies_in, start_testbed};
 use crate::commands::last_state::{ACCESS_ACL, acl_for, xattr};
@@ -342,4 +344,100 @@ fn files_come_back_from_a_bucket_with_and_without_its_catalog() {
         site.delete_and_remove(name);
     }
     assert_eq!(server.keys("old"), old_keys);
+}
+
+#[test]
+fn the_catalog_also_brings_back_the_files_of_another_copytool() {
+    let Some(lost) = start_testbed("recover-mixed-lost") else { return };
+    let site = Site::start(&lost, CATALOGS);
+    site.write(&[("ours", "by our mover")]);
+    site.archive();
+
+    // The archive of `lhsmtool_posix` has no id. Under one FID, it has a copy that the catalog does not describe.
+    let other = lost.directory().join("lhsmtool");
+    let copytool = MoverSettings::new(&lost, "other", 2).archives(&[3]).root(&other).start(&lost);
+    site.write(&[("theirs", "by another copytool"), ("doubtful", "cataloged")]);
+    site.run("file archive --wait --archive 3 theirs doubtful", 0);
+    drop(copytool);
+    for (name, content, age) in [("theirs", "by another copytool", 0), ("doubtful", "different", 60)] {
+        let copy = harness::copy_path(&other, &site.fid(name));
+        fs::create_dir_all(copy.parent().unwrap()).unwrap();
+        fs::write(&copy, content).unwrap();
+        let mtime = site.path(name).metadata().unwrap().modified().unwrap() - Duration::from_secs(age);
+        File::open(&copy).unwrap().set_modified(mtime).unwrap();
+    }
+    site.engine.wait_for_catalogs();
+    drop(site);
+
+    let bed = Testbed::start("recover-mixed-new");
+    let archive = archive_of(&lost);
+    let settings = add_archive(add_archive(Settings::new(), &bed, 1, Path::new(&archive)), &bed, 3, &other);
+    let site = Site::with_destinations(&bed, &settings, CATALOGS);
+    let (_, listed) = site.recover(&format!("--from {archive} ."), 1);
+    assert_eq!(listed.keys().collect::<Vec<_>>(), ["doubtful"]);
+    assert_eq!(listed["doubtful"]["shortcomings"][0], "unverified_copy");
+    assert_eq!([site.read("ours"), site.read("theirs")], ["by our mover", "by another copytool"]);
+}
+
+#[test]
+fn undelete_returns_the_copy_that_a_recovered_file_got_while_the_engine_was_behind() {
+    let Some(lost) = start_testbed("recover-undelete-lost") else { return };
+    let site = Site::start(&lost, CATALOGS);
+    site.write(&[("same", "step 1"), ("longer", "step 1")]);
+    site.archive_with_catalog();
+    drop(site);
+
+    let bed = Testbed::start("recover-undelete-new");
+    let mut site = Site::successor(&bed, &[&archive_of(&lost)]);
+    site.recover(&format!("--from {} .", archive_of(&lost)), 0);
+    site.run(&format!("copy verify --hsm-root {} same", archive_of(&bed)), 1);
+    site.run("policy scan --wait --timeout 2m", 0);
+
+    let changes = [("same", "step 2"), ("longer", "step 2, longer")];
+    site.engine.process().signal(Signal::STOP);
+    for (name, content) in changes {
+        site.rewrite_and_archive(name, content);
+        fs::remove_file(site.path(name)).unwrap();
+    }
+    site.engine.process().signal(Signal::CONT);
+
+    for (name, content) in changes {
+        site.wait_until_deleted(name);
+        site.run(&format!("undelete {name}"), 0);
+        assert_eq!(site.read(name), content);
+    }
+}
+
+/// The files of archive 2 are newer than the catalogs in the destination of archive 1.
+#[test]
+fn all_destinations_of_the_file_system_are_used() {
+    let Some(lost) = start_testbed("recover-destinations-lost") else { return };
+    let site = Site::start(&lost, CATALOGS);
+    site.write(&[("one", "1")]);
+    site.archive_with_catalog();
+    let outdated = lost.directory().join("outdated");
+    assert!(Command::new("cp").arg("-a").arg(archive_of(&lost)).arg(&outdated).status().unwrap().success());
+    site.write(&[("two", "2")]);
+    site.run("file archive --wait --archive 2 two", 0);
+    site.engine.wait_for_catalogs();
+    drop(site);
+
+    let bed = Testbed::start("recover-destinations-new");
+    let mut settings = Settings::new();
+    for (id, old) in [(1, outdated.clone()), (2, lost.directory().join("destination2"))] {
+        settings = add_archive(settings, &bed, id, &old);
+    }
+    let site = Site::with_destinations(&bed, &settings, CATALOGS);
+    for (option, target) in [("", "cataloged"), ("--without-catalog", "copied")] {
+        site.recover(&format!("--from {} {option} {target}", outdated.display()), 0);
+        assert_eq!(["one", "two"].map(|name| site.read(&format!("{target}/{name}"))), ["1", "2"]);
+    }
+}
+
+fn add_archive(settings: Settings, bed: &Testbed, id: u32, old: &Path) -> Settings {
+    let new = bed.directory().join(format!("destination{id}"));
+    fs::create_dir_all(new.join(MARKER)).unwrap();
+    settings
+        .line(format!("old_destination {id} {}", old.display()))
+        .line(format!("destination {id} {}", new.display()))
 }

@@ -72,6 +72,33 @@ fn a_file_with_its_own_copy_survives_the_removal_of_the_original() {
 }
 
 #[test]
+fn a_file_that_has_survived_gets_its_missing_hard_link_back() {
+    let Some(bed) = start_testbed("recover-surviving-link") else { return };
+    let mut site = Site::start(&bed, CATALOGS);
+    site.write(&[("d/stays", "one")]);
+    fs::hard_link(site.path("d/stays"), site.path("d/goes")).unwrap();
+    site.archive_with_catalog();
+    site.engine.stop();
+    fs::remove_file(site.path("d/goes")).unwrap();
+
+    site.recover(&format!("--from {} --own-copies .", archive_of(&bed)), 0);
+    assert_eq!(site.fid("d/goes"), site.fid("d/stays"));
+}
+
+#[test]
+fn verify_fails_for_a_released_file_that_lustre_would_not_restore() {
+    let Some(bed) = start_testbed("verify-lost-flag") else { return };
+    let site = Site::start(&bed, "");
+    site.write(&[("file", "data")]);
+    site.archive();
+    site.release("file");
+    site.run("copy verify file", 0);
+
+    crate::tiers::lfs(&bed, "hsm_set --lost file");
+    assert!(site.run("copy verify file", 1).contains("lfs hsm_clear --lost"));
+}
+
+#[test]
 fn the_archived_files_of_a_lost_ost_are_replaced() {
     let Some(bed) = start_testbed("recover-ost") else { return };
     let site = Site::start(&bed, "");

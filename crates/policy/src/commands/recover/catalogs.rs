@@ -1,10 +1,12 @@
 //! Lists the catalogs of a destination, and chooses the one to recover.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use coordinatool_archive::{Destination, FileSystemId};
 use coordinatool_cli_common::text::Table;
 use coordinatool_policy_core::catalog::{self, Catalog, CatalogError, CatalogId, Manifest, Tree};
+use coordinatool_policy_core::file::ArchiveId;
 use coordinatool_policy_core::ports::CatalogStore;
 use serde_json::json;
 
@@ -47,6 +49,47 @@ pub(super) fn list(archive: &dyn Destination, json: bool) -> Result<Exit> {
     Ok(exit)
 }
 
+/// Returns the latest catalog of `siblings` with its store, if it is intact and later than those of `store`. A
+/// destination that was unavailable for a while has only outdated catalogs.
+pub(super) fn choose_later<'a>(
+    store: &dyn CatalogStore,
+    siblings: &[(ArchiveId, &'a dyn Destination)],
+    owner: Option<FileSystemId>,
+) -> Result<Option<(DestinationCatalogs<'a>, Chosen)>> {
+    let own_time = latest_manifest(store, owner)?.map(|manifest| manifest.current_until);
+    let mut later = Vec::new();
+    for (_, sibling) in siblings {
+        let store = DestinationCatalogs(*sibling);
+        if let Some(manifest) = latest_manifest(&store, owner)?
+            && Some(manifest.current_until) > own_time
+        {
+            later.push((store, manifest));
+        }
+    }
+
+    later.sort_by_key(|(_, manifest)| Reverse(manifest.current_until));
+    for (store, manifest) in later {
+        match read(&store, manifest.id, &BTreeSet::new()) {
+            Ok(chosen) => return Ok(Some((store, chosen))),
+            Err(error) => warn(&format!("not using the later catalog in {}: {error}", store.0.name())),
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the latest manifest that can be read. A destination with the catalogs of several file systems has none.
+fn latest_manifest(store: &dyn CatalogStore, owner: Option<FileSystemId>) -> Result<Option<Manifest>> {
+    let ids = catalog::list(store)?;
+    if !is_only_of(&ids, owner) {
+        return Ok(None);
+    }
+    Ok(ids.into_iter().rev().find_map(|id| Manifest::read(store, id).ok()))
+}
+
+fn is_only_of(ids: &[CatalogId], owner: Option<FileSystemId>) -> bool {
+    ids.iter().all(|id| id.source == ids[0].source && owner == Some(FileSystemId(id.source.file_system_id)))
+}
+
 /// Returns the catalog `name`, or else the latest intact one of the file system `owner`. Returns `None` if
 /// the destination has no catalog at all.
 pub(super) fn choose(
@@ -78,8 +121,7 @@ pub(super) fn choose(
 
     // If another file system has written catalogs here too, the latest catalog can describe that file
     // system's empty tree.
-    let source = ids[0].source;
-    if ids.iter().any(|id| id.source != source) || owner != Some(FileSystemId(source.file_system_id)) {
+    if !is_only_of(&ids, owner) {
         return Err(Exit::Usage.because(
             "more than one file system has used this destination; choose a catalog with --list and --catalog",
         ));

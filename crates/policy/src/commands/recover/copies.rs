@@ -29,13 +29,12 @@ const UNKNOWN_SIZE: u64 = 1;
 
 /// Returns the tree of all files that have a copy outside the trash of any destination. It is held in memory.
 pub(super) fn read_tree(
-    destinations: &[&dyn Destination],
-    id: ArchiveId,
+    destinations: &[(ArchiveId, &dyn Destination)],
     options: &RecoverOptions,
 ) -> Result<(Tree, Vec<CatalogEntry>)> {
     let mut files = BTreeMap::new();
-    for destination in destinations {
-        add_files(&mut files, *destination, id, options).map_err(|error| error.to_string())?;
+    for &(id, destination) in destinations {
+        add_files(&mut files, destination, id, options).map_err(|error| error.to_string())?;
     }
     Ok(tree_of(files.into_values().collect(), Clock::new().now().into()))
 }

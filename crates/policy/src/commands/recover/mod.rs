@@ -164,9 +164,15 @@ fn recover_from(site: &mut Site<'_>, location: &str, archive: &dyn Destination) 
     let attachment = site.attachment(location, owner)?;
     let copies = site.copies_of(owner, attachment)?;
 
-    let store = DestinationCatalogs(archive);
+    let siblings = site.destinations.siblings_of(location, owner)?;
+    let mut store = DestinationCatalogs(archive);
     let chosen = if options.without_catalog {
         None
+    } else if options.catalog.is_none()
+        && let Some((sibling, later)) = catalogs::choose_later(&store, &siblings, owner)?
+    {
+        store = sibling;
+        Some(later)
     } else {
         catalogs::choose(&store, owner, options.catalog.as_deref())?
     };
@@ -181,10 +187,16 @@ fn recover_from(site: &mut Site<'_>, location: &str, archive: &dyn Destination) 
 
     let Some(chosen) = chosen else {
         report.announce_no_catalog(archive.name());
-        let mut destinations = vec![archive];
-        destinations.extend(site.destinations.siblings_of(location, owner)?);
-        let (tree, files) =
-            copies::read_tree(&destinations, site.destinations.archive_id_of(location), options)?;
+        let mut destinations = vec![(site.destinations.archive_id_of(location), archive)];
+        destinations.extend(siblings);
+        let ids: Vec<_> = destinations.iter().map(|(id, _)| *id).collect();
+        for other in site.destinations.old_destinations_except(&ids) {
+            warn(&format!(
+                "not recovering the files in {other}; for those, repeat the command with `--from {other}`"
+            ));
+        }
+
+        let (tree, files) = copies::read_tree(&destinations, options)?;
         report.start(count_selected(&plan, &tree, files.iter().cloned().map(Ok))?);
         return Threads { site, copies, report }.run(&plan, &tree, files.into_iter().map(Ok));
     };

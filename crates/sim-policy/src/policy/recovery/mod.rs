@@ -39,6 +39,7 @@ fn origin_of(fid: Fid, content: u32) -> Vec<u8> {
 impl OldCopies for OldArchive {
     fn latest(&self, fid: Fid, _: &Attributes) -> Result<Option<OldCopy>> {
         Ok(self.0.get(&fid).map(|copy| OldCopy {
+            is_of_unknown_file_system: false,
             stored: copy.stored,
             origin: origin_of(fid, copy.content),
             has_squashed_owner: false,
