@@ -313,3 +313,68 @@ fn a_large_batch_has_several_directories_on_one_mdt() {
     assert_eq!(existing(&bed, &names), ["many/1", "many/2"]);
     assert_eq!(fs::read_to_string(bed.mount(0).join("many/2")).unwrap(), "many/2");
 }
+
+#[test]
+fn a_renamed_rule_still_protects_the_files_that_it_has_purged() {
+    let bed = Testbed::start("quarantine-renamed-rule");
+    create_old(&bed, &["saved", "plain"]);
+    let mut engine = start_and_publish(&bed, &policy("quarantine: 5s"));
+    run_until_gone(&bed, &engine, "saved");
+
+    // The first rule takes over the batch.
+    engine.reload(
+        "rules:\n  - {name: first, action: purge, age: 90d, quarantine: 1s, every: 1d}\n  \
+         - {name: renamed, action: purge, age: 30d, every: 1d, exemptions: [{when: name == \"saved\"}]}",
+    );
+    engine.enable("first");
+    bed.wait("the quarantine is empty", || {
+        engine.run("first");
+        batches(&bed) == 0
+    });
+    assert_eq!(existing(&bed, &["saved", "plain"]), ["saved"]);
+}
+
+#[test]
+fn undelete_of_the_purged_files_brings_back_the_hard_links_of_a_large_tree() {
+    let bed = Testbed::start("quarantine-purged-links");
+    let names: Vec<_> = (0..300).map(|number| format!("tree/a/{number}")).collect();
+    create_old(&bed, &names.iter().map(String::as_str).collect::<Vec<_>>());
+    let links = bed.mount(0).join("tree/b");
+    fs::create_dir(&links).unwrap();
+    for (number, name) in names.iter().enumerate() {
+        fs::hard_link(bed.mount(0).join(name), links.join(number.to_string())).unwrap();
+    }
+    let engine = start_and_publish(&bed, &policy("quarantine: 7d"));
+    bed.wait("all files are purged", || {
+        engine.run(RULE);
+        links.read_dir().unwrap().count() == 0
+    });
+
+    let tree = bed.mount(0).join("tree");
+    let tree = tree.to_str().unwrap();
+    bed.wait("all names have records", || json_lines(&engine, &["undelete", "--list", tree]).len() == 600);
+    assert!(engine.ctool(&["undelete", "--purged", tree]).status.success());
+    assert_eq!(links.read_dir().unwrap().count(), 300);
+}
+
+#[test]
+fn a_listed_file_that_is_overwritten_with_older_times_is_listed_anew() {
+    let bed = Testbed::start("quarantine-set-back");
+    create_old(&bed, &["overwritten", "plain"]);
+    let engine = start_and_publish(&bed, &policy("notice: 3s, quarantine: 7d"));
+    let path = bed.mount(0).join("overwritten");
+    assert_eq!(listed(&bed), ["overwritten", "plain"]);
+
+    fs::write(&path, "other data").unwrap();
+    let long_ago = SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
+    File::open(&path)
+        .unwrap()
+        .set_times(fs::FileTimes::new().set_accessed(long_ago).set_modified(long_ago))
+        .unwrap();
+
+    // Only a run after the end of the first notice can find the change, and it must not purge the file.
+    let ended = SystemTime::now() + std::time::Duration::from_secs(5);
+    bed.wait("the first notice has ended", || SystemTime::now() > ended);
+    run_until_gone(&bed, &engine, "plain");
+    assert_eq!(existing(&bed, &["overwritten"]), ["overwritten"]);
+}

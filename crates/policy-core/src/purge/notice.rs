@@ -44,7 +44,14 @@ pub struct ListedFile {
 impl Notice {
     /// Returns whether the file has the same owner as when it was found, and has not been used since.
     pub fn still_applies_to(&self, file: &Attributes, purge: &Purge) -> bool {
-        self.is_for_owner_of(file) && purge.last_use(file) <= self.last_use
+        self.is_for_owner_of(file) && purge.last_use(file) <= self.last_use && !self.was_set_back(file, purge)
+    }
+
+    /// Returns whether the file has got earlier times since it was listed, as from `cp -p` of an older file. With
+    /// `ignore_ctime`, nothing else shows that it has new data.
+    fn was_set_back(&self, file: &Attributes, purge: &Purge) -> bool {
+        let has_changed = |publication: Publication| file.ctime.plus(purge.notice) >= publication.due;
+        purge.last_use(file) < self.last_use && self.publication.is_some_and(has_changed)
     }
 
     fn is_for_owner_of(&self, file: &Attributes) -> bool {
@@ -56,7 +63,8 @@ impl Notice {
     pub(crate) fn covers_times_of_osts(&self, file: &Attributes, purge: &Purge) -> bool {
         let earliest_due = purge.last_use(file).plus(purge.age.unwrap_or_default()).plus(purge.notice);
         let was_old_enough = self.publication.is_some_and(|publication| earliest_due <= publication.due);
-        self.still_applies_to(file, purge) || (self.is_for_owner_of(file) && was_old_enough)
+        self.still_applies_to(file, purge)
+            || (self.is_for_owner_of(file) && was_old_enough && !self.was_set_back(file, purge))
     }
 
     pub(crate) fn has_ended(&self, now: Timestamp, uptime: Uptime) -> bool {

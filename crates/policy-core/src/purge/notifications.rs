@@ -29,6 +29,19 @@ impl Announcement {
         format!("purge/{rule}/announced/{owner}")
     }
 
+    /// Adds the files of the owner's previous announcement, if that is still unsent. This one replaces it, and must
+    /// give the earliest date.
+    pub(crate) fn include_unsent(&mut self, rule: &str, index: &dyn Index, now: Timestamp) -> Result<()> {
+        let previous: Self = documents::load(index, &Self::key(rule, self.owner))?;
+        let sent: u64 = documents::load(index, &sent_key(rule, self.owner))?;
+        if previous.is_owed && previous.number != sent && previous.due > now {
+            self.new.files = (self.new.files + previous.new.files).min(self.listed.files);
+            self.new.bytes = self.new.bytes.saturating_add(previous.new.bytes).min(self.listed.bytes);
+            self.due = self.due.min(previous.due);
+        }
+        Ok(())
+    }
+
     /// Stores that the owner has been notified.
     pub fn mark_as_sent(&self, rule: &str, index: &dyn Index) -> Result<()> {
         documents::commit(index, &sent_key(rule, self.owner), &self.number, Transaction::default())

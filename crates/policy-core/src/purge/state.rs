@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinatool_policy_api::time::Uptime;
+use coordinatool_policy_api::time::{Timestamp, Uptime};
 use serde::{Deserialize, Serialize};
 
 use crate::units::DAY;
@@ -22,6 +22,12 @@ pub(crate) struct PurgeBookkeeping {
     pub announced_owners: BTreeSet<u32>,
     /// When each batch that an interrupted run has left was first seen, by its serial number.
     pub interrupted_batches: BTreeMap<u64, Uptime>,
+    /// The serial numbers of the batches that come from a rule which the policy no longer has.
+    pub inherited_batches: BTreeSet<u64>,
+    /// When the rule has last listed its batches.
+    pub last_sweep: Option<Timestamp>,
+    /// The longest quarantine among the batches at that time.
+    pub longest_quarantine: Duration,
     /// The markers that this index has put next to the lists, or was about to put there.
     pub markers: BTreeSet<u64>,
     pub purged_files: DailyCount,

@@ -135,7 +135,7 @@ pub fn end_of_quarantine(
 }
 
 /// Returns the FID that the file of `record` has if it is in the quarantine, or `None` if it cannot be there.
-fn quarantined_fid(record: &Deleted) -> Option<Fid> {
+pub fn quarantined_fid(record: &Deleted) -> Option<Fid> {
     match record.copy {
         _ if record.attributes.file_type == FileType::Directory => None,
         CopyState::Absent | CopyState::Kept => Some(record.fid),

@@ -7,12 +7,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coordinatool_policy_api::time::Uptime;
+use coordinatool_policy_api::rule::RuleState;
+use coordinatool_policy_api::time::{Timestamp, Uptime};
 
-use crate::Fid;
 use crate::deleted::{Accuracy, CopyState, Deleted};
 use crate::file::FileType;
+use crate::policy::Policy;
 use crate::ports::{Index, Result, Transaction};
+use crate::purge::PurgeBookkeeping;
+use crate::{Fid, documents};
 
 /// Deletions are grouped into periods of this length. Files that were deleted in the same period or in
 /// adjacent periods may belong to one deleted tree.
@@ -20,6 +23,9 @@ const PERIOD: Duration = Duration::from_secs(86_400);
 
 /// No path has this many components. The limit ends the search if the parents in the records form a cycle.
 const MAX_DEPTH: usize = 2048;
+
+/// A batch can outlast its quarantine, because only a run of its rule deletes it.
+const QUARANTINE_MARGIN: Duration = Duration::from_secs(30 * 86_400);
 
 #[derive(Debug)]
 pub(super) struct Expiry {
@@ -42,6 +48,24 @@ pub(super) fn has_copy(file: &Deleted) -> bool {
 fn is_name_of_kept_file(record: &Deleted, index: &dyn Index) -> Result<bool> {
     let CopyState::HardLinkOf(fid) = record.copy else { return Ok(false) };
     Ok(index.deleted_file(fid)?.as_ref().is_some_and(has_copy))
+}
+
+/// Returns how long the records of the quarantined files must stay. A batch keeps its quarantine if the policy gets
+/// a shorter one, and it stays for as long as its rule does not run.
+pub(super) fn needed_by_quarantine(policy: &Policy, index: &dyn Index, now: Timestamp) -> Result<Duration> {
+    let mut needed = Duration::ZERO;
+    for (rule, purge) in policy.purge_rules() {
+        let state: RuleState = documents::load(index, &RuleState::key(&rule.name))?;
+        if state.purge.is_none_or(|state| state.quarantined.files == 0) {
+            continue;
+        }
+
+        let bookkeeping: PurgeBookkeeping = documents::load(index, &PurgeBookkeeping::key(&rule.name))?;
+        let unswept = bookkeeping.last_sweep.map_or(Duration::ZERO, |sweep| now.since(sweep));
+        let quarantine = bookkeeping.longest_quarantine.max(purge.quarantine);
+        needed = needed.max(quarantine.saturating_add(unswept).saturating_add(QUARANTINE_MARGIN));
+    }
+    Ok(needed)
 }
 
 fn period(file: &Deleted) -> u64 {

@@ -105,7 +105,8 @@ struct Pass {
 impl Pass {
     fn start(config: &Config, mdts: &[MdtIndex], index: &dyn Index, now: Now) -> Result<Self> {
         let indexer: IndexerState = documents::load(index, IndexerState::KEY)?;
-        let expiry = Expiry::new(indexer.changes_applied_until, config.keep_deleted);
+        let keep = config.keep_deleted.max(expiry::needed_by_quarantine(&config.policy, index, now.into())?);
+        let expiry = Expiry::new(indexer.changes_applied_until, keep);
         let complete = index_status(indexer, &Cursors::load(index, mdts)?, index)?.complete;
         Ok(Self {
             started: now.mono,

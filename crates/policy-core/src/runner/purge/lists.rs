@@ -137,7 +137,7 @@ impl Publishing {
 
         run.bookkeeping.announcements += 1;
         run.bookkeeping.announced_owners.insert(owner);
-        let announcement = Announcement {
+        let mut announcement = Announcement {
             number: run.bookkeeping.announcements,
             owner,
             new: list.new,
@@ -145,6 +145,7 @@ impl Publishing {
             listed: list.total,
             is_owed: run.purge.notify.is_some(),
         };
+        announcement.include_unsent(run.rule(), run.context.ports.index, run.context.decider.now)?;
         let key = Announcement::key(run.rule(), owner);
         documents::put(run.results.transaction, &key, &announcement)?;
 

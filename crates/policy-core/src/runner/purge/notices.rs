@@ -9,7 +9,7 @@ use super::pages::RangeCursors;
 use super::{PurgeContext, RunKind};
 use crate::condition::{FileView, Truth};
 use crate::decision::Verdict;
-use crate::file::{Attributes, Row};
+use crate::file::{Attributes, FileType, Row};
 use crate::paths::Paths;
 use crate::ports::{Examined, Lookup, Place, Result, TimeSource};
 use crate::purge::Notice;
@@ -131,8 +131,12 @@ impl Addition {
             match lookup {
                 Ok(Lookup::Found(file)) => self.add_if_old(&file, run),
                 Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal) => run.results.read_again(*fid),
-                // The files on one broken OST must not stop the run as too many errors.
-                Err(error) => run.results.skip(&Candidate::new(run.context.decider.now, *fid, 0), error),
+                // The files on one broken OST must not stop the run as too many errors, but they raise an alert.
+                Err(error) => {
+                    self.unpurgeable.add_file(self.indexed(*fid).map_or(0, |file| file.size));
+                    self.unpurgeable_example = Some(*fid);
+                    run.results.skip(&Candidate::new(run.context.decider.now, *fid, 0), error);
+                }
             }
         }
         self.cursors = Some(advanced);
@@ -145,6 +149,10 @@ impl Addition {
         for Row { entry, .. } in &self.page {
             if self.unmatched_exemptions.is_empty() {
                 break;
+            }
+            // `path == "software"` matches only the directory, and protects none of its files.
+            if entry.attributes.file_type == FileType::Directory && run.purge.empty_directories.is_none() {
+                continue;
             }
 
             let file = FileView::at(self.paths.of(entry, run.context.ports.index)?, &entry.attributes, None);

@@ -3,14 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_policy_api::purge::QuarantineProblem;
+use coordinatool_policy_api::time::Timestamp;
 
-use super::{PurgeContext, fids_of_files, records};
+use super::{PurgeContext, fids_of_files, records, sweep};
 use crate::condition::{FileView, Truth};
+use crate::decision::Decider;
 use crate::deleted::{CopyState, Deleted};
 use crate::file::{Attributes, Xattr};
 use crate::ports::{
     DirectoryPath, Error, Examined, Linking, Lookup, Needs, Place, PurgeEvent, Removal, Result,
 };
+use crate::purge::Purge;
 use crate::purge::batch::{self, BatchState, DataOnMdt, Name, PurgedFile, QuarantineBatch};
 use crate::{Fid, paths};
 
@@ -219,15 +222,38 @@ fn is_protected(
         return Ok(true);
     }
 
+    let deciders = deciders_for(batch, is_first_check, run);
     if run.context.decider.protects_only_by_place_and_owner(run.purge) {
-        return Ok(protection(&paths, &file.attributes, None, run) != Truth::False);
+        return Ok(protection(&paths, &file.attributes, None, &deciders) != Truth::False);
     }
 
     // The purge has changed the ctime and the number of links.
     let Some(current) = reading.examined? else { return Ok(false) };
     let Attributes { ctime, links, .. } = file.attributes;
     let attributes = Attributes { ctime, links, ..current.details.attributes };
-    Ok(protection(&paths, &attributes, Some(&current.details.xattrs), run) != Truth::False)
+    Ok(protection(&paths, &attributes, Some(&current.details.xattrs), &deciders) != Truth::False)
+}
+
+/// Returns the rules, each at a point in time, whose protections save a file of this batch.
+fn deciders_for<'a>(
+    batch: &QuarantineBatch,
+    is_first_check: bool,
+    run: &PurgeContext<'a, '_>,
+) -> Vec<(Decider<'a>, &'a Purge)> {
+    let own = run.context.decider;
+
+    // An exemption that the administrator has added to save these files may have ended since.
+    let mut times = vec![own.now];
+    if !is_first_check && !sweep::is_foreign(batch, run) {
+        times.push(Timestamp(own.now.0.saturating_sub_unsigned(run.uptime().since(batch.start).as_secs())));
+    }
+
+    // Any rule can be the successor of the one that has purged an inherited batch.
+    let is_inherited = run.bookkeeping.inherited_batches.contains(&batch.serial);
+    let rules = own.policy.purge_rules().filter(|(rule, _)| is_inherited || rule.name == own.rule.name);
+    rules
+        .flat_map(|(rule, purge)| times.iter().map(move |&now| (Decider { rule, now, ..own }, purge)))
+        .collect()
 }
 
 /// Returns the recorded paths of a file, and a further one for each name whose directory has moved. That is
@@ -256,10 +282,15 @@ fn protection(
     paths: &[Option<Vec<u8>>],
     attributes: &Attributes,
     xattrs: Option<&[Xattr]>,
-    run: &PurgeContext<'_, '_>,
+    deciders: &[(Decider<'_>, &Purge)],
 ) -> Truth {
-    let views = paths.iter().map(|path| FileView::at(path.as_deref(), attributes, xattrs));
-    views.map(|view| run.context.decider.protects(run.purge, &view)).max().unwrap_or(Truth::False)
+    let mut truth = Truth::False;
+    for view in paths.iter().map(|path| FileView::at(path.as_deref(), attributes, xattrs)) {
+        for (decider, purge) in deciders {
+            truth = truth.max(decider.protects(purge, &view));
+        }
+    }
+    truth
 }
 
 /// Returns `None` if any name of the file is unknown.

@@ -82,12 +82,19 @@ pub(super) fn list_batches(run: &mut PurgeContext<'_, '_>) -> Result<Vec<Quarant
 
     let now = run.uptime();
     let first_seen = std::mem::take(&mut run.bookkeeping.interrupted_batches);
+    let inherited = std::mem::take(&mut run.bookkeeping.inherited_batches);
     for batch in &batches {
+        if batch.rule != run.rule() || inherited.contains(&batch.serial) {
+            run.bookkeeping.inherited_batches.insert(batch.serial);
+        }
         if matches!(batch.state, BatchState::Unfinished | BatchState::Expired) {
             let seen = first_seen.get(&batch.serial).copied().unwrap_or(now);
             run.bookkeeping.interrupted_batches.insert(batch.serial, seen);
         }
     }
+
+    run.bookkeeping.last_sweep = Some(run.context.decider.now);
+    run.bookkeeping.longest_quarantine = batches.iter().map(|batch| batch.period).max().unwrap_or_default();
     run.state.quarantined = batch::total_amount(&batches);
     Ok(batches)
 }
@@ -106,7 +113,7 @@ fn needs_work(batch: &QuarantineBatch, run: &PurgeContext<'_, '_>) -> bool {
 }
 
 /// Returns whether the batch's start is by another uptime than that of this rule and index.
-fn is_foreign(batch: &QuarantineBatch, run: &PurgeContext<'_, '_>) -> bool {
+pub(super) fn is_foreign(batch: &QuarantineBatch, run: &PurgeContext<'_, '_>) -> bool {
     batch.epoch != run.state.epoch || batch.rule != run.rule()
 }
 

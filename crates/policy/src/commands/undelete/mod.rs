@@ -7,6 +7,7 @@ mod renamed;
 mod report;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::path::Path;
 
@@ -16,7 +17,7 @@ use coordinatool_cli_common::text::{shown, span};
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::file::FileType;
 use coordinatool_policy_core::ports::{self, FileSystem, Index};
-use coordinatool_policy_core::purge::undelete::is_in_quarantine;
+use coordinatool_policy_core::purge::undelete::{is_in_quarantine, quarantined_fid};
 use coordinatool_policy_core::undelete::{Refusal, is_hidden_name};
 use coordinatool_policy_core::{Fid, paths};
 
@@ -129,9 +130,17 @@ fn records_below<'a>(site: &'a Site, top: &'a [u8], options: &UndeleteOptions) -
         return Ok(records);
     }
 
-    let if_quarantined =
-        |file: Deleted| Ok(if is_in_quarantine(&file, &site.lustre)? { Some(file) } else { None });
-    Ok(Box::new(records.filter_map(move |file| file.and_then(if_quarantined).transpose())))
+    // A file leaves the quarantine as soon as its first name is back, and its other names must still follow.
+    let mut files_with_links = BTreeSet::new();
+    let mut if_quarantined = move |file: Deleted| {
+        let fid = quarantined_fid(&file);
+        let is_purged = files_with_links.contains(&fid) || is_in_quarantine(&file, &site.lustre)?;
+        if is_purged && (file.attributes.links > 1 || fid != Some(file.fid)) {
+            files_with_links.insert(fid);
+        }
+        Ok(if is_purged { Some(file) } else { None })
+    };
+    Ok(Box::new(records.filter_map(move |file| file.and_then(&mut if_quarantined).transpose())))
 }
 
 fn relative_to_mount(site: &Site, path: &Path) -> Result<Vec<u8>> {

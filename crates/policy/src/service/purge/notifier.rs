@@ -102,12 +102,10 @@ impl<'a> Notifier<'a> {
             Notify::Mail { to, from, sendmail } => {
                 let Some(user) = user.as_deref() else { return Ok(Delivery::OwnerUnknown) };
                 if !is_mailbox(user) {
-                    tracing::warn!(
-                        rule = self.rule,
-                        "the name of the user {} is no mailbox",
-                        announcement.owner
-                    );
-                    return Ok(Delivery::Done);
+                    return Err(format!(
+                        "the login name {user:?} is no mailbox; notify with `program` instead"
+                    )
+                    .into());
                 }
                 let to = vec![to.replace(Notify::USER, user)];
                 NotifyWay::Mail { to, from: from.clone(), sendmail: sendmail.clone() }
