@@ -100,7 +100,8 @@ class Faults:
     @contextmanager
     def excusing(self, hosts: tuple[str, ...] = (), area: Area | None = None) -> Iterator[None]:
         """Lustre evicts a client that was away. With lhsmtool_posix, a restore fails without its archive."""
-        excuse = Excuse(self.report.now(), hosts=hosts, area=area)
+        hits_server = any(host in self.roles.servers for host in hosts)
+        excuse = Excuse(self.report.now(), hosts=hosts, area=area, hits_server=hits_server)
         self.report.excuses.append(excuse)
         try:
             yield

@@ -16,6 +16,8 @@ ZEROS = 0
 GARBAGE = -1
 # Lustre reports an eviction with the next call after the client has reconnected.
 ERROR_GRACE_SECONDS = 120
+# The OSTs are mounted after the MDT, and multi-mount protection delays each mount.
+OST_START_SECONDS = 300
 # The engine removes a name at most a minute after it has checked the file (docs/internals/policy-safety.md).
 PURGE_RACE_SECONDS = 60
 # A target cannot move to another server and back between two samples that are this close.
@@ -174,6 +176,7 @@ class Excuse:
     ended: float | None = None
     hosts: tuple[str, ...] = ()
     area: Area | None = None
+    hits_server: bool = False
 
 
 @dataclass(frozen=True)
@@ -185,6 +188,7 @@ class FailedOperation:
     area: Area
     started: float
     ended: float
+    creates_file: bool = False
 
 
 def check_error(operation: FailedOperation, excuses: Iterable[Excuse]) -> None:
@@ -195,6 +199,12 @@ def check_error(operation: FailedOperation, excuses: Iterable[Excuse]) -> None:
         has_begun = excuse.started <= operation.ended
         is_over = excuse.ended is not None and excuse.ended + ERROR_GRACE_SECONDS < operation.started
         if has_begun and not is_over and (operation.host in excuse.hosts or operation.area == excuse.area):
+            return
+
+        # A restarted MDT refuses new files until one OST is back (`lod_qos_prep_create` in lod_qos.c).
+        has_osts = excuse.ended is not None and excuse.ended + OST_START_SECONDS < operation.started
+        is_refused_creation = operation.creates_file and operation.code == errno.ERANGE
+        if has_begun and excuse.hits_server and not has_osts and is_refused_creation:
             return
     raise Violation(Check.ERRORS, operation.text)
 

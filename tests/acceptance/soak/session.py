@@ -87,7 +87,9 @@ class Session:
             return reply
 
         text = f"`{text}` has failed: {reply['error']}"
-        failure = FailedOperation(text, reply["errno"], self.host, self.area, started, self.report.now())
+        creates_file = request["operation"] == "create"
+        ended = self.report.now()
+        failure = FailedOperation(text, reply["errno"], self.host, self.area, started, ended, creates_file)
         model.check_error(failure, list(self.report.excuses))
         self.report.observation(f"{self.name}: {text} (allowed during this fault)")
         return None

@@ -131,6 +131,20 @@ class Errors(CheckTest):
             with self.subTest(excuses), self.violates(Check.ERRORS):
                 model.check_error(self.FAILURE, excuses)
 
+    def test_the_fault_of_a_server_excuses_only_a_creation_without_osts(self) -> None:
+        refused = replace(self.FAILURE, code=errno.ERANGE, creates_file=True)
+        fault = Excuse(800, 850, hosts=("oss1",), hits_server=True)
+        model.check_error(refused, [fault])
+
+        for failure, excuse in (
+            (replace(refused, creates_file=False), fault),
+            (replace(refused, code=errno.EIO), fault),
+            (refused, replace(fault, hits_server=False)),
+            (refused, replace(fault, started=100, ended=200)),
+        ):
+            with self.subTest((failure, excuse)), self.violates(Check.ERRORS):
+                model.check_error(failure, [excuse])
+
     def test_no_fault_excuses_a_missing_file(self) -> None:
         with self.violates(Check.NAMES):
             model.check_error(

@@ -169,7 +169,9 @@ class Operations:
             return stack.pop_all()
 
     def _rsync(self, source: str, destination: str, *options: str) -> Dict[str, Any]:
-        output_of("rsync", "-aXH", "--delete", *options, f"{source}/", f"{destination}/")
+        # No other file system has the namespace `lustre`. A filter replaces the default, which omits `system`.
+        filters = ["--filter=-x lustre.*", "--filter=-x system.*"]
+        output_of("rsync", "-aXH", "--delete", *filters, *options, f"{source}/", f"{destination}/")
         output_of("sync", "--file-system", destination)
         return {}
 
