@@ -149,7 +149,13 @@ impl Writer {
     }
 
     fn store(&mut self, batch: &[IntentRecord]) {
-        match self.reserve.write_with(|| self.intents.append(batch)) {
+        // An agent that starts on a full disk reports that at once, and the alert comes before any failover.
+        let result = if self.intents.file.is_some() {
+            self.reserve.write_with(|| self.intents.append(batch))
+        } else {
+            self.intents.append(batch)
+        };
+        match result {
             // A `Stored` event can report an error only for its last record, so retry the records
             // individually.
             Err(error) if batch.len() > 1 => {
