@@ -199,7 +199,7 @@ fn problem_and_fix(mover: &Mover) -> Option<(&'static str, String)> {
     } else if mover.quarantined.is_some() {
         Some(("quarantined", format!("read the log of {id}, then run `ctool mover unquarantine {id}`")))
     } else if mover.limit == Some(0) {
-        Some(("limited to 0 requests", format!("raise its limit with `ctool mover limit {id} NUMBER`")))
+        Some(("limited to 0 requests", format!("run `ctool mover limit {id} off`")))
     } else {
         None
     }
