@@ -233,7 +233,10 @@ fn a_host_has_no_fence_device() {
     wait_alert(&cluster, "h1", AlertKind::NoFenceDevice);
     cluster.power_off("h1");
     wait_fence_blocker(&cluster, "g1", "h1", &FenceBlocker::NoFenceDevice);
-    assert!(Problems::of(&cluster).suggests_confirm_off("g1", "h1"));
+    // The alert withholds this advice while the host's last response is a refused connection.
+    wait_problems(&cluster, "the alert suggests confirm-off", |problems| {
+        problems.suggests_confirm_off("g1", "h1")
+    });
     cluster.settle();
     assert!(cluster.manager_ended().is_none());
     assert_eq!(cluster.count("start", "g1", "h0"), 0);

@@ -403,7 +403,8 @@ fn undelete_returns_the_copy_that_a_recovered_file_got_while_the_engine_was_behi
 
     for (name, content) in changes {
         site.wait_until_deleted(name);
-        site.run(&format!("undelete {name}"), 0);
+        // The index lacks the last version, so the command warns that the copy may be an older one.
+        assert!(site.run(&format!("undelete {name}"), 1).contains("may differ"));
         assert_eq!(site.read(name), content);
     }
 }
