@@ -123,8 +123,8 @@ impl Manager {
         Self { requests, changes, versions: None }
     }
 
-    pub(super) fn with_versions(self, versions: ConfigVersions) -> Self {
-        Self { versions: Some(Arc::new(versions)), ..self }
+    pub(super) fn with_versions(self, versions: Arc<ConfigVersions>) -> Self {
+        Self { versions: Some(versions), ..self }
     }
 
     /// Returns the object that tracks the versions of the configuration. Every reload must be applied through
@@ -168,7 +168,12 @@ impl Manager {
         if matches!(command.progress, Progress::Running { .. }) {
             return Ok(());
         }
-        tokio::time::timeout(LATE, self.request(LoopRequest::Stored)).await.unwrap_or(Ok(()))
+        tokio::time::timeout(LATE, self.wait_for_store()).await.unwrap_or(Ok(()))
+    }
+
+    /// Waits until all decisions so far are durable.
+    pub(crate) async fn wait_for_store(&self) -> Result<(), Stopping> {
+        self.request(LoopRequest::Stored).await
     }
 
     /// Returns the active configuration.

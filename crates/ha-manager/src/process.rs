@@ -385,7 +385,9 @@ impl Process<'_> {
             clock: self.clock,
             reports,
         });
-        let manager = manager.with_versions(versions);
+        let versions = Arc::new(versions);
+        let manager = manager.with_versions(Arc::clone(&versions));
+        tokio::task::spawn_local(versions.save_after_start(manager.clone()));
 
         let context = crate::api::Context::new(manager.clone(), self.file.clone());
         listeners.sockets().map_err(start_failure)?.serve_leader(context, etcd_switch);

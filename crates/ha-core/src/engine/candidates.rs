@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_api::ids::{HostId, Identity};
+use coordinatool_ha_api::ids::{HostId, Identity, ResourceId};
 use coordinatool_ha_model::config::{Config, Resource};
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 use coordinatool_ha_model::state::Record;
@@ -19,6 +19,7 @@ use super::machine::Engine;
 use super::parts::hosts::Configured;
 use super::parts::resources::{DefinitionId, MAX_FAILED_STOPS};
 use super::timers::Timer;
+use super::view::marks::Mark;
 
 impl Engine {
     /// Updates hosts, resource definitions and candidates from the configuration and the stored state.
@@ -136,6 +137,34 @@ impl Engine {
         });
     }
 
+    /// Call this at the start. Nobody has confirmed that a target has left the configuration, and the cause can be a
+    /// file that is missing from `ha.d`.
+    pub(super) fn mark_dropped_targets(&mut self) {
+        let is_back = |name: &ResourceId, identity: &Identity| {
+            self.config.resources.contains_key(name)
+                || self.config.resources.values().any(|resource| resource.identity == *identity)
+        };
+        let view = self.view();
+        let returned = view
+            .marks()
+            .filter(|mark| matches!(mark, Mark::DroppedTarget { name, identity } if is_back(name, identity)));
+        let mut records: Vec<_> = returned.map(|mark| mark.removal()).collect();
+
+        for (name, identity) in self.resources.unconfigured_targets() {
+            let mark = Mark::DroppedTarget { name: name.clone(), identity: identity.clone() };
+            if !view.has_mark(&mark) {
+                records.push(mark.addition());
+            }
+        }
+        records.into_iter().for_each(|record| self.state.record(record));
+    }
+
+    pub(super) fn accept_dropped_targets(&mut self) {
+        let marks: Vec<_> =
+            self.view().marks().filter(|mark| matches!(mark, Mark::DroppedTarget { .. })).collect();
+        marks.iter().for_each(|mark| self.state.record(mark.removal()));
+    }
+
     /// Adds a host as a candidate for the resources that its agent reports as started. Another manager may
     /// have started them with a configuration that this manager never had.
     pub(super) fn add_candidates_for_started(&mut self, host: &HostId, started: &[ResourceSpec]) {
@@ -168,10 +197,7 @@ impl Engine {
         let former = entry.candidates.get(host).is_some_and(|observed| {
             observed.is_former_candidate && observed.is_stopped() && !observed.has_operation()
         });
-        // The candidates of a dropped target are all that the next manager process knows of it.
-        let is_reminder =
-            self.resources.is_dropped_target(definition) && self.config.hosts.contains_key(host);
-        if former && !self.is_being_changed(entry, host) && !is_reminder {
+        if former && !self.is_being_changed(entry, host) {
             self.drop_candidate(definition, host);
         }
     }

@@ -51,6 +51,7 @@ impl View<'_> {
             storage_scopes: self.state.storage_scopes.clone(),
             groups: self.state.groups.clone(),
             hosts: self.state.hosts.clone(),
+            stopped: self.marks().map(|mark| mark.stored_name()).collect(),
             maintenance_until: self.state.maintenance_until,
             went_back: self.state.went_back.clone(),
             in_service: self.state.in_service.clone(),

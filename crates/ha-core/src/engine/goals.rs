@@ -229,6 +229,9 @@ impl View<'_> {
         if !self.is_managed(id) {
             return failed(format!("{id} is not managed"));
         }
+        if self.is_stopped_by_operator(group) {
+            return failed(format!("{id} was stopped by an operator"));
+        }
         // An instance of a shared resource runs only while one of its parents needs it.
         if matches!(self.need_of_shared_resource(group), Some(SharedNeed::Unneeded | SharedNeed::Unmanaged)) {
             return failed(format!(

@@ -321,7 +321,7 @@ impl Engine {
         }
 
         if matches!(state, ObservedState::Stopped | ObservedState::NotInstalled) {
-            self.keep_unmounted_group_in_maintenance(now, definition, host);
+            self.keep_unmounted_group_in_maintenance(definition, host);
         }
 
         let comment = comment_on(state, finished);

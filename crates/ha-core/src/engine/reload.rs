@@ -32,7 +32,7 @@ impl Engine {
         let old_config = std::mem::replace(&mut self.config, config);
         self.record_configuration();
         self.groups.configure(&self.config, now);
-        self.resources.accept_dropped_targets();
+        self.accept_dropped_targets();
         self.apply_configuration(now, Some(&old_config));
         self.keep_refusals_of_renamed_resources(now, Some(&old_config));
 

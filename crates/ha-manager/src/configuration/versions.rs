@@ -66,8 +66,8 @@ pub(crate) struct ChangeRequest {
 }
 
 impl ConfigVersions {
-    /// Continues the history with the configuration that a new leader starts with, and writes the history
-    /// file. The history is the list of numbered versions. With etcd, this also adds the history to
+    /// Continues the history with the configuration that a new leader starts with.
+    /// The history is the list of numbered versions. With etcd, this also adds the history to
     /// `config.source`.
     ///
     /// Also returns the configuration of the previous process, without its secrets, if the files have changed since.
@@ -91,24 +91,41 @@ impl ConfigVersions {
         let history_file = files.state_directory.join(HISTORY_FILE);
         let Stored { document: previous, mut history } =
             stored.or_else(|| saved::read(&history_file)).unwrap_or_default();
-        let without_secrets = document.masked();
         let is_first = history.versions().is_empty();
-        let changes = if is_first { Vec::new() } else { changes(&previous.masked(), &without_secrets) };
+        let changes = if is_first { Vec::new() } else { changes(&previous.masked(), &document.masked()) };
         let old_config = if changes.is_empty() { None } else { load_previous(&previous) };
         if is_first || !changes.is_empty() {
             let host = files.host.clone();
             history.add(Version { at: now(), by: by.to_owned(), host, changes, ..Version::default() });
         }
 
-        // The history file has no secrets. With etcd, the history is also added to `config.source`, which is
-        // stored in etcd.
-        saved::write(&history_file, &Stored { document: without_secrets, history: history.clone() });
+        // With etcd, the history is added to `config.source`, which is stored there.
         config.source = config.source.as_ref().map(|source| history.add_to_source(source).into());
         let current = Current::new(document, history, config.source.is_some());
         Ok((
             Self { files, current: Mutex::new(Arc::new(current)), change_lock: Default::default() },
             old_config,
         ))
+    }
+
+    /// Writes the history file once the engine's first decisions are durable. They include those that it has taken
+    /// over from the previous configuration, which only that file has.
+    pub(crate) async fn save_after_start(self: Arc<Self>, manager: Manager) -> Result<(), Problem> {
+        let _change_lock = self.change_lock.lock().await;
+        manager.wait_for_store().await?;
+
+        let versions = Arc::clone(&self);
+        blocking(move || {
+            let current = versions.current();
+            versions.write_history_file(&current.document()?, &current.history);
+            Ok(())
+        })
+        .await
+    }
+
+    fn write_history_file(&self, document: &Document, history: &History) {
+        let without_secrets = Stored { document: document.masked(), history: history.clone() };
+        saved::write(&self.files.state_directory.join(HISTORY_FILE), &without_secrets);
     }
 
     fn current(&self) -> Arc<Current> {
@@ -267,9 +284,8 @@ impl ConfigVersions {
     /// Records a change that the engine has stored. Blocks on disk I/O.
     fn record(&self, Stored { document, history }: Stored, is_in_etcd: bool, owner: &Owner) {
         let version = history.number();
-        let without_secrets = Stored { document: document.masked(), history: history.clone() };
+        self.write_history_file(&document, &history);
         *self.current.lock() = Arc::new(Current::new(document, history, is_in_etcd));
-        saved::write(&self.files.state_directory.join(HISTORY_FILE), &without_secrets);
         match owner {
             // Without etcd, the files may contain passwords, so their content is not recorded. Only the
             // automatic update of the files from etcd needs that record.

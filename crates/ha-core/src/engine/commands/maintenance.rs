@@ -16,7 +16,8 @@ use crate::engine::parts::commands::MaintenanceScope;
 use crate::engine::parts::resources::DefinitionId;
 use crate::engine::timers::Timer;
 use crate::engine::view::View;
-use crate::engine::view::management::not_found;
+use crate::engine::view::management::{conflict, not_found};
+use crate::engine::view::marks::Mark;
 
 /// Formats a duration in the syntax that operators use, such as `1h30m`.
 fn format_duration(time: Duration) -> String {
@@ -25,12 +26,6 @@ fn format_duration(time: Duration) -> String {
     let text: String =
         parts.iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count}{unit}")).collect();
     if text.is_empty() { "less than a second".to_owned() } else { text }
-}
-
-/// Returns the end for a group whose own maintenance is extended to that of its host. The extra nanosecond keeps it
-/// from being ended together with the host's, because the operator may still rely on the group's own.
-fn unshared(end_of_host: i64) -> i64 {
-    end_of_host.saturating_add(1)
 }
 
 impl View<'_> {
@@ -47,10 +42,18 @@ impl View<'_> {
 
         // The resources may have been changed manually, so the manager probes them before it acts again.
         if time.is_zero() {
+            if let MaintenanceScope::Group(id) = &scope
+                && self.group_flags(id).maintenance_until.is_none()
+                && self.config.groups.get(id).and_then(|group| self.inherited_maintenance(group)).is_some()
+            {
+                return conflict(format!(
+                    "{id} shares the maintenance of the host on which it ran; end that one."
+                ));
+            }
             return Ok(CommandPlan {
                 what: format!("end the maintenance of {scope}"),
                 consequences: vec![format!(
-                    "the manager will probe the resources of {scope} and resume managing them"
+                    "the manager will probe the resources of {scope}, and resume managing those without another maintenance"
                 )],
                 records: self.maintenance_records(&scope, None),
                 follow_up: FollowUp::Reprobe(self.groups_in_scope(&scope)),
@@ -83,20 +86,16 @@ impl View<'_> {
         }
     }
 
-    /// A group shares the maintenance of a host if both end at the same time
-    /// ([`Engine::keep_unmounted_group_in_maintenance`]).
+    /// Only the extension of a host's maintenance keeps its marks. An earlier version may have left some behind.
     fn maintenance_records(&self, scope: &MaintenanceScope, until: Option<i64>) -> Vec<Record> {
         let mut records = vec![self.maintenance_record(scope, until)];
-        let MaintenanceScope::Host(host) = scope else { return records };
-        let Some(former_end) = self.host_flags(host).maintenance_until else { return records };
-
-        for group in self.groups.of_host(host) {
-            let end = match self.group_flags(group).maintenance_until {
-                Some(end) if end == former_end => until,
-                Some(end) if end == unshared(former_end) && until > Some(end) => until.map(unshared),
-                _ => continue,
-            };
-            records.push(self.maintenance_record(&MaintenanceScope::Group(group.clone()), end));
+        if let MaintenanceScope::Host(host) = scope
+            && (until.is_none() || self.host_flags(host).maintenance_until.is_none())
+        {
+            let marks = self
+                .marks()
+                .filter(|mark| matches!(mark, Mark::Unmounted { host: marked, .. } if marked == host));
+            records.extend(marks.map(|mark| mark.removal()));
         }
         records
     }
@@ -139,40 +138,36 @@ impl View<'_> {
 }
 
 impl Engine {
-    /// Call this before storing a report that a resource is not running. The maintenance of a host covers only the
-    /// groups that are there, but an operator who has unmounted a target may now be using it elsewhere.
+    /// Call this before storing a report that a resource is not running. See [`View::inherited_maintenance`].
     pub(in crate::engine) fn keep_unmounted_group_in_maintenance(
         &mut self,
-        now: Now,
         definition: DefinitionId,
         host: &HostId,
     ) {
         let view = self.view();
-        let Some(until) = view.host_flags(host).maintenance_until else { return };
+        if view.host_flags(host).maintenance_until.is_none() {
+            return;
+        }
         let Some(observed) = self.resources.state_of_definition(definition, host) else { return };
 
         // After a reboot, the resource needs no stop. During a shutdown, systemd unmounts it.
-        let is_news = !observed.is_reported_not_running() && observed.reprobe.is_none();
-        if !is_news || !observed.needs_stop || view.is_shutting_down(host) {
+        if observed.is_reported_not_running() || !observed.needs_stop || view.is_shutting_down(host) {
             return;
         }
 
-        let Some(group) = view.group_of(definition).filter(|group| !view.is_instance(group)) else { return };
-        let end = match view.group_flags(&group).maintenance_until {
-            None => until,
-            Some(own_end) if own_end < until => unshared(until),
-            Some(_) => return,
-        };
-        let record = view.maintenance_record(&MaintenanceScope::Group(group), Some(end));
-        self.state.record(record);
-        self.schedule_maintenance(now);
+        let mark =
+            Mark::Unmounted { host: host.clone(), identity: self.resources[&definition].identity.clone() };
+        if view.group_of(definition).is_some_and(|group| !view.is_instance(&group)) && !view.has_mark(&mark) {
+            self.state.record(mark.addition());
+        }
     }
 
     /// Ends the expired maintenance periods and probes the affected groups again.
     pub(in crate::engine) fn end_maintenance(&mut self, now: Now) {
         for scope in self.commands.ended_maintenances(now.mono) {
-            let record = self.view().maintenance_record(&scope, None);
-            self.state.record(record);
+            for record in self.view().maintenance_records(&scope, None) {
+                self.state.record(record);
+            }
             self.record_event(now, EventKind::MaintenanceOver, &scope.to_string(), None, None);
             for group in self.view().groups_in_scope(&scope) {
                 self.reprobe_group(now, &group);

@@ -58,9 +58,24 @@ impl View<'_> {
         Ok(CommandPlan {
             consequences,
             records: vec![Record::HostFlags { host: host.clone(), flags }],
-            goal: Goal::Empty(host.clone()),
+            goal: self.goal_of_deactivation(now, &host),
             ..CommandPlan::new(EventKind::Deactivate, host)
         })
+    }
+
+    /// An empty host is no success if a group that was running there cannot start elsewhere.
+    fn goal_of_deactivation(&self, now: Now, host: &HostId) -> Goal {
+        let mut goals = vec![Goal::Empty(host.clone())];
+        for group in self.groups_on(host).iter().filter_map(|id| self.config.groups.get(id)) {
+            let was_running = self.hosts.is_up(host) && self.phase(&group.id) == Some(Phase::Running);
+            if was_running
+                && group.clone_of.is_none()
+                && matches!(self.evacuation(now, group, host), Evacuation::MovesTo(_))
+            {
+                goals.push(Goal::Up { group: group.id.clone(), resource: group.root.clone() });
+            }
+        }
+        if goals.len() == 1 { Goal::Empty(host.clone()) } else { Goal::All(goals) }
     }
 
     /// Checks that every group that is on a host, or is about to start there, has another host. Unmanaged

@@ -158,6 +158,27 @@ fn a_target_that_the_configuration_has_lost_during_a_power_cut() {
 }
 
 #[test]
+fn a_target_that_the_configuration_has_lost_together_with_its_hosts() {
+    let whole = two_targets();
+    let mut harness = Harness::new(whole.clone());
+    harness.until("both run", |harness| harness.is_on("a", "h0") && harness.is_on("b", "h1"));
+    harness.config.groups.clear();
+    harness.config.resources.clear();
+    harness.config.hosts.clear();
+    harness.boot("h0");
+    harness.boot("h1");
+    for _ in 0..2 {
+        harness.restart(harness.stored.clone(), LostState::No);
+        harness.run(10 * MINUTE);
+        assert!(harness.has_alert(AlertKind::TargetNotInService, "a"));
+    }
+
+    harness.config = whole;
+    harness.restart(harness.stored.clone(), LostState::No);
+    assert!(!harness.has_alert(AlertKind::TargetNotInService, "a"));
+}
+
+#[test]
 fn a_standby_without_the_disk_of_a_dependent_target() {
     let mut config = two_targets();
     config.groups.remove("b");

@@ -127,3 +127,30 @@ fn the_end_of_the_maintenance_of_a_group_leaves_that_of_its_host() {
     assert!(!has_started_a_pool(&harness), "{:?}", harness.log);
     harness.until("the pool runs again", has_started_a_pool);
 }
+
+/// The group stays out of management exactly until both maintenances have ended, whichever is changed.
+#[test]
+fn the_maintenances_of_a_group_and_of_its_former_host_are_independent() {
+    for (of_group, of_host, change, expected) in [
+        (5, 480, ("h0", 0), 10),
+        (21, 20, ("h0", 120), 130),
+        (60, 30, ("tank", 0), 30),
+        (60, 30, ("h0", 0), 60),
+    ] {
+        let mut harness = Harness::new(config(TANK, &["tank"]));
+        harness.until("the pool runs", |harness| harness.is_on("tank", "h0"));
+        harness.submit(maintenance("tank", of_group * MINUTE)).unwrap();
+        harness.submit(maintenance("h0", of_host * MINUTE)).unwrap();
+        harness.host("h0").active.remove("tank");
+        harness.log.clear();
+        harness.run(10 * MINUTE);
+
+        harness.submit(maintenance(change.0, change.1 * MINUTE)).unwrap();
+        if expected > 10 {
+            harness.run((expected - 11) * MINUTE);
+            assert!(!has_started_a_pool(&harness), "{change:?}: {:?}", harness.log);
+        }
+        harness.run(2 * MINUTE);
+        assert!(has_started_a_pool(&harness) && harness.stored.stopped.is_empty(), "{change:?}");
+    }
+}

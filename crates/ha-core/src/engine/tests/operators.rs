@@ -154,6 +154,22 @@ fn the_last_destination_of_a_moving_group_cannot_be_deactivated() {
     harness.submit(Command::Deactivate { host: "h0".into(), force: true }).unwrap();
 }
 
+#[test]
+fn a_deactivation_fails_if_its_group_cannot_start_elsewhere() {
+    for start_fails in [false, true] {
+        let mut harness = Harness::at_home(pair());
+        if start_fails {
+            harness.host("h1").codes.insert(("start", "ost0".into()), 6);
+        }
+        let accepted = harness.submit(Command::Deactivate { host: "h0".into(), force: false }).unwrap();
+        harness.run(Duration::from_secs(120));
+
+        let progress = harness.engine.command_status(accepted.command.unwrap()).unwrap().progress;
+        assert_eq!(matches!(progress, Progress::Failed { .. }), start_fails, "{progress:?}");
+        assert_eq!(matches!(progress, Progress::Done { .. }), harness.is_on("pool0", "h1"));
+    }
+}
+
 /// A move that a manager restart interrupted continues, and ends when the group arrives. It must not pull the
 /// group back later.
 #[test]

@@ -6,6 +6,7 @@ use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 
 use super::View;
+use super::marks::Mark;
 use crate::engine::parts::resources::DefinitionId;
 
 const OBSERVE_MODE_MESSAGE: &str = "The specified command can only be used when running in managed mode.";
@@ -88,13 +89,29 @@ impl View<'_> {
         if self.state.hosts.values().all(|flags| flags.maintenance_until.is_none()) {
             return true;
         }
-        if self.members_by_host(group).keys().any(|host| self.in_maintenance(host)) {
+        if self.members_by_host(group).keys().any(|host| self.in_maintenance(host))
+            || self.inherited_maintenance(group).is_some()
+        {
             return false;
         }
 
         // The group's state becomes unknown when its host is lost, as in a forced reboot. The maintenance
         // must still protect that host from fencing.
         !group.hosts().any(|host| self.in_maintenance(host) && self.was_last_active_on(&group.id, host))
+    }
+
+    /// Returns the end of the maintenance of a host on which a member of the group has stopped during that maintenance.
+    /// The operator who has unmounted it may now be using it elsewhere.
+    pub(crate) fn inherited_maintenance(&self, group: &Group) -> Option<i64> {
+        let end_on = |host: &HostId| {
+            let until = self.state.hosts.get(host)?.maintenance_until?;
+            let mut members = group.members.iter().filter_map(|member| self.config.resources.get(member));
+            let was_unmounted = members.any(|member| {
+                self.has_mark(&Mark::Unmounted { host: host.clone(), identity: member.identity.clone() })
+            });
+            was_unmounted.then_some(until)
+        };
+        group.hosts().filter_map(end_on).max()
     }
 
     /// Returns the probes that must still show where the members of a group are, after `ctool ha manage` or

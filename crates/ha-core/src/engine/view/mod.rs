@@ -19,6 +19,7 @@ mod leases;
 pub(crate) mod liveness;
 pub(crate) mod location;
 pub(crate) mod management;
+pub(super) mod marks;
 mod multi_mount;
 pub(crate) mod placement;
 mod processes;

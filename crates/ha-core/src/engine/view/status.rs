@@ -137,7 +137,7 @@ impl View<'_> {
             failover: group.hosts().filter(|host| *host != home).cloned().collect(),
             location: self.current_host(group),
             stopped_by_operator: flags.stopped || group.rules.is_stopped(),
-            maintenance_until: flags.maintenance_until,
+            maintenance_until: flags.maintenance_until.max(self.inherited_maintenance(group)),
             resources: self.member_statuses(now, group),
         }
     }

@@ -99,26 +99,14 @@ impl Resources {
         }
     }
 
-    /// Call this at the start. Nobody has confirmed such a change, which can be a file that is missing from `ha.d`.
-    pub(crate) fn note_dropped_targets(&mut self) {
-        let targets = self.definitions.iter().filter(|(_, definition)| storage::is_target(&definition.spec));
-        self.removed_at_start = targets.filter(|(_, one)| !one.is_configured).map(|(id, _)| *id).collect();
-    }
-
-    /// Returns whether the configuration has lost a target at the start, and has it under no other name.
-    pub(crate) fn is_dropped_target(&self, id: DefinitionId) -> bool {
-        self.removed_at_start.contains(&id)
-            && self.definitions.get(&id).is_some_and(|one| !self.current.contains_key(&one.spec.id))
-            && self.same_resource(id).all(|(_, other)| !other.is_configured)
-    }
-
-    pub(crate) fn dropped_targets(&self) -> impl Iterator<Item = &ResourceId> {
-        let dropped = self.removed_at_start.iter().filter(|id| self.is_dropped_target(**id));
-        dropped.map(|id| &self[id].spec.id)
-    }
-
-    pub(crate) fn accept_dropped_targets(&mut self) {
-        self.removed_at_start.clear();
+    /// Returns the targets that may still be active, but that the configuration has under no name.
+    pub(crate) fn unconfigured_targets(&self) -> impl Iterator<Item = (&ResourceId, &Identity)> {
+        let targets = self.definitions.iter().filter(|(id, definition)| {
+            storage::is_target(&definition.spec)
+                && !self.current.contains_key(&definition.spec.id)
+                && self.same_resource(**id).all(|(_, other)| !other.is_configured)
+        });
+        targets.map(|(_, definition)| (&definition.spec.id, &definition.identity))
     }
 
     /// Updates [`Self::removed_processes`].

@@ -38,8 +38,6 @@ pub(crate) struct Resources {
     devices: BTreeMap<HostId, aliases::DeviceNumbers>,
     reused_names: BTreeSet<StorageName>,
     removed_processes: Vec<DefinitionId>,
-    /// The targets that the stored state had at the start of this process, but the configuration lacked.
-    removed_at_start: BTreeSet<DefinitionId>,
     /// An index of the operations in [`StateOnHost::unfinished`], which saves a scan of all definitions after
     /// each result. It may list operations that no definition has any more.
     unfinished: BTreeMap<HostId, BTreeSet<OperationId>>,
