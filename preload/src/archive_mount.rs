@@ -55,12 +55,17 @@ fn mounted() -> Vec<PathBuf> {
     mount_points(&fs::read("/proc/self/mounts").unwrap_or_default())
 }
 
-/// Both tables have the format of fstab(5).
+/// The escapes of getmntent(3). The backslash comes last, so that it does not start another escape.
+const ESCAPES: [(&str, &str); 4] = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
+
+/// Both tables have the format of fstab(5). The parser of `coordinatool-system` would bring tokio into the copytool.
 fn mount_points(table: &[u8]) -> Vec<PathBuf> {
     let lines = table.split(|byte| *byte == b'\n').map(String::from_utf8_lossy);
     let points = lines.filter(|line| !line.trim_start().starts_with('#')).filter_map(|line| {
         let point = line.split_ascii_whitespace().nth(1)?;
-        Some(PathBuf::from(point.replace("\\040", " ")))
+        Some(PathBuf::from(
+            ESCAPES.iter().fold(point.to_owned(), |point, (code, text)| point.replace(code, text)),
+        ))
     });
     points.filter(|point| point.is_absolute()).collect()
 }
@@ -77,6 +82,11 @@ mod tests {
             let found = innermost_above(Path::new(directory), mount_points(fstab));
             assert_eq!(found, Some(expected.into()), "{directory}");
         }
+    }
+
+    #[test]
+    fn each_escape_is_decoded_once() {
+        assert_eq!(mount_points(br"nas:/ /a\011b\134040 nfs"), [PathBuf::from("/a\tb\\040")]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! check of the lease to their completion.
 //!
 //! Nothing can stop a write to the archive after that check, however long the mover pauses. The steps follow
-//! `preload/src/lib.rs`, `preload/src/guards.rs` and `crates/mover/src/worker`.
+//! `preload/src/{lib,completion,guards}.rs` and `crates/mover/src/worker`.
 //!
 //! This module has its own random number stream.
 

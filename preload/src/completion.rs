@@ -1,0 +1,256 @@
+//! Ends an attempt, and decides which result the MDT and the daemon get.
+
+use std::ffi::c_int;
+
+use coordinatool_hsm_protocol::shim::Level;
+use coordinatool_mover_link::completion::{
+    LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
+};
+use lustreapi_sys::abi::{self, hsm_extent};
+
+use crate::attempts::{self, Attempt};
+use crate::engine::{self, NameLookup};
+use crate::real::Hcp;
+use crate::record::{Kind, Record};
+use crate::restore_size::{self, Mismatch};
+use crate::{archive_error, guards, log, record, restore_progress};
+
+/// A cookie that matches no request. MDTs count cookies up from the current Unix time in seconds.
+const NO_COOKIE: u64 = u64::MAX;
+
+/// Completes an attempt that its copytool has ended with `hp_flags` and `errval`. Returns the result for the copytool.
+///
+/// # Safety
+///
+/// `*phcp` must be the live action handle of `attempt`. `call_real` must call the real `llapi_hsm_action_end` with
+/// `phcp`, and with the flags and the error that it gets.
+pub(crate) unsafe fn end(
+    attempt: &Attempt,
+    phcp: *mut *mut Hcp,
+    hp_flags: c_int,
+    errval: c_int,
+    call_real: impl Fn(c_int, c_int) -> c_int,
+) -> c_int {
+    let Attempt { key, handle, .. } = *attempt;
+    // SAFETY: the caller passes a pointer to an action handle.
+    let hcp = unsafe { *phcp };
+    let _call = handle.enter();
+
+    let is_cancel = attempt.action == abi::HSMA_CANCEL;
+    // SAFETY: `hcp` comes from the real begin and has not been freed.
+    let has_wrong_size =
+        errval == 0 && !handle.is_unregistered() && unsafe { restored_wrong_size(attempt, hcp) };
+    let errval = match errval {
+        // A cancel shares its cookie with the cancelled request, so the MDT would treat a successful
+        // cancel as that request's success. It would then mark a file as archived that has no copy.
+        0 if is_cancel => libc::ECANCELED,
+        0 if has_wrong_size => libc::EBADMSG,
+        0 if attempt.action == abi::HSMA_ARCHIVE && handle.has_lost_archive() => libc::ENODEV,
+        errval => errval,
+    };
+
+    let rc = if let Some(reason) = decide_withholding(attempt, errval) {
+        if errval == 0 {
+            // SAFETY: `hcp` comes from the real begin and has not been freed.
+            unsafe { guards::after_unreported_success(attempt, hcp) };
+        }
+        // SAFETY: `hcp` comes from the real begin, and no other thread uses it during end.
+        unsafe { withhold(hcp) };
+        let rc = call_real(0, if errval == 0 { libc::ESTALE } else { errval });
+        report_withheld(attempt, reason, errval, rc)
+    } else {
+        let rc = call_real(hp_flags, archive_error::for_mdt(attempt, errval));
+        // SAFETY: `phcp` is valid, as above. The real end sets it to null when it frees the handle.
+        if rc == -libc::EINVAL && unsafe { *phcp } == hcp && !hcp.is_null() {
+            // The handle is still alive, so the copytool can call end again.
+            attempts::insert(hcp as usize, attempt);
+            return rc;
+        }
+        let status = status_of(attempt.action, errval, rc);
+        let unheard = is_unheard(attempt.action, errval, rc) && !is_cancel;
+        handle.send_record(&Record { unheard, ..record(attempt, Kind::Ended, status) });
+        rc
+    };
+
+    if attempt.action == abi::HSMA_REMOVE {
+        if errval != 0 {
+            let text = format!(
+                "the remove of {} has failed; the file needs `ctool file archive` before a release",
+                key.fid
+            );
+            log::line(Level::Normal, &text);
+        }
+        handle.shared.end_remove(&key);
+    }
+    handle.drive_connection(NameLookup::Deferred);
+    if has_wrong_size { -libc::EBADMSG } else { rc }
+}
+
+/// Returns whether an attempt is a restore that did not write the file's size at release, and logs the
+/// sizes if so.
+///
+/// # Safety
+///
+/// `hcp` must be the live action handle of `attempt`.
+unsafe fn restored_wrong_size(attempt: &Attempt, hcp: *const Hcp) -> bool {
+    if attempt.action != abi::HSMA_RESTORE {
+        return false;
+    }
+    let fid = attempt.key.fid;
+    // SAFETY: the caller passes a live action, and it is a restore.
+    let mismatch = unsafe { restore_size::mismatch(attempt.handle, fid, hcp) };
+    let Some(Mismatch { released_bytes, restored_bytes }) = mismatch else { return false };
+    let text = format!(
+        "restore of {fid} failed: the copy has {restored_bytes} bytes, but the file had {released_bytes} \
+         bytes at its release. The file stays released. To accept this copy, run `truncate -s \
+         {restored_bytes}` on the file"
+    );
+    log::line(Level::Error, &text);
+    true
+}
+
+/// The reason why a completion is not reported to the MDT.
+#[derive(Debug, Clone, Copy)]
+enum Withhold {
+    /// The attempt was stopped, and another mover may now be running the request.
+    Stopped,
+    /// A cancel was acknowledged while its REMOVE is running. The MDT would keep the file marked as archived
+    /// although its copy is being deleted, so only the REMOVE's own result may be reported.
+    RemoveIsRunning,
+    /// A restore found no usable copy. Reporting the error would fail the reads that wait for the restore,
+    /// although another mover may find the copy.
+    NoCopy,
+    /// The MDT no longer has the request, or cannot be asked. It may have given the cookie to the restore of
+    /// another file. The value is the errno for the daemon.
+    Unconfirmed(c_int),
+}
+
+/// Decides whether to withhold a completion from the MDT. This function also blocks a cancelled request from
+/// beginning, and can wait for the lease.
+///
+/// `None` means that the completion is reported to the MDT as usual. `errval` is the action's result: 0 or an
+/// errno of either sign.
+fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
+    let Attempt { key, handle, action, .. } = *attempt;
+    let errno = errval.saturating_abs();
+    if handle.is_unregistered() {
+        return None;
+    }
+
+    if action == abi::HSMA_CANCEL {
+        // ENOSYS means that the copytool declines the cancel, and the request keeps running.
+        if errno == libc::ENOSYS {
+            return None;
+        }
+        // This blocks the request from beginning. It fails only for a REMOVE that has already begun.
+        let is_cancelled = handle.shared.try_cancel(&key);
+        return if is_cancelled { None } else { Some(Withhold::RemoveIsRunning) };
+    }
+
+    // Another mover may have the request by now, and reporting this result to the MDT could end that mover's
+    // attempt.
+    if stop_if_not_assigned(attempt, errval) {
+        return Some(Withhold::Stopped);
+    }
+
+    // Reporting the error would fail the reads that wait for this restore, although another mover may find
+    // the copy.
+    if action == abi::HSMA_RESTORE && is_missing_copy(attempt, errno) {
+        return Some(Withhold::NoCopy);
+    }
+
+    if errval == 0 && guards::may_have_lost_cookie(attempt) {
+        if action == abi::HSMA_RESTORE {
+            // If the cookie now belongs to another restore, this report binds that restore to our file. The MDT
+            // then rejects our volatile file (`mdt_hsm_update_request_state`), so the result does not matter.
+            restore_progress(attempt, hsm_extent::default(), 0);
+        } else if let Err(error) = guards::confirm_request(attempt) {
+            return Some(Withhold::Unconfirmed(error.raw_os_error().unwrap_or(libc::EIO)));
+        }
+    }
+    None
+}
+
+/// Returns whether a restore has failed for lack of a usable copy, and the daemon can try another mover. This
+/// can block on the MDT.
+fn is_missing_copy(attempt: &Attempt, errno: c_int) -> bool {
+    let Attempt { key, handle, .. } = *attempt;
+    [libc::ENOENT, libc::EBADMSG].contains(&errno)
+        // The C daemon would never complete the request at the MDT, so do not withhold the error if the
+        // daemon is the C daemon. A daemon that grants no leases is taken to be the C daemon.
+        && handle.shared.has_lease()
+        // ENOENT also occurs if the file was deleted, or if a restarted MDT has forgotten the request.
+        && !engine::is_gone(handle, &key.fid)
+        // An empty progress report succeeds only if the MDT still has the request.
+        && restore_progress(attempt, hsm_extent::default(), 0) == 0
+}
+
+/// Tells the daemon about a completion that was not reported to the MDT. `rc` is the result of the real
+/// `llapi_hsm_action_end`. Returns the result for the copytool.
+fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int) -> c_int {
+    let Attempt { key, handle, .. } = attempt;
+    match reason {
+        Withhold::Stopped => {
+            if !handle.shared.may_begin(key) {
+                handle.send_record(&record(attempt, Kind::Abandoned, 0));
+            }
+            return rc;
+        }
+        Withhold::RemoveIsRunning => {
+            log::line(Level::Warn, &format!("cancel of {key} ignored: its REMOVE has already begun"));
+            handle.send_record(&record(attempt, Kind::Ended, libc::ENOSYS));
+        }
+        Withhold::Unconfirmed(errno) => {
+            log::line(
+                Level::Warn,
+                &format!("not completing {key}: the MDT does not confirm that it has the request"),
+            );
+            handle.send_record(&Record { unheard: true, ..record(attempt, Kind::Ended, errno) });
+            return -errno;
+        }
+        Withhold::NoCopy => handle.send_record(&record(attempt, Kind::NoCopy, errval.saturating_abs())),
+    }
+    0
+}
+
+/// Waits for the lease, and returns whether the attempt is stopped, so that its completion must not reach the
+/// MDT.
+///
+/// If the lease cannot be renewed in time, a success is still reported, because the work is done and the MDT
+/// accepts only one completion. A failure is withheld, because it would abort the attempt of the mover that
+/// now has the request.
+fn stop_if_not_assigned(attempt: &Attempt, errval: c_int) -> bool {
+    let Attempt { key, handle, generation, .. } = *attempt;
+    handle.drive_connection(NameLookup::Deferred);
+    if handle.shared.is_stopped(&key, generation) {
+        return true;
+    }
+
+    let timeout = if errval == 0 { SUCCESS_LEASE_WAIT_TIMEOUT } else { LEASE_WAIT_TIMEOUT };
+    let lease_expired = !handle.await_lease(timeout);
+    if handle.shared.is_stopped(&key, generation) {
+        return true;
+    }
+
+    if lease_expired && errval != 0 {
+        handle.shared.refuse(&key);
+        return true;
+    }
+    false
+}
+
+/// Overwrites the action's cookie, so that the following real end matches no request on the MDT.
+///
+/// # Safety
+///
+/// `hcp` must come from the real begin, and no other thread may be using it.
+unsafe fn withhold(hcp: *mut Hcp) {
+    // SAFETY: every action handle starts with its magic number.
+    let magic = unsafe { (*hcp).magic };
+    if magic != abi::CP_PRIV_MAGIC {
+        return;
+    }
+    // SAFETY: this magic number implies liblustreapi's layout, whose first fields are unchanged since Lustre
+    // 2.10.
+    unsafe { (*hcp).copy.hc_hai.hai_cookie = NO_COOKIE };
+}
