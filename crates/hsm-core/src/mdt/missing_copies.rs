@@ -6,7 +6,8 @@
 //! finds the copy or none is left.
 //!
 //! ENOENT can also mean that the file was deleted. A copy therefore counts as lost only if the file still
-//! exists and is released. That record is kept until the file is restored or an operator forgets it.
+//! exists and is released. That record is kept until the file is restored, a new mover searches, or an operator
+//! forgets it.
 //!
 //! The *target* of a request is its file, action and archive id, and identifies its entry in the list of
 //! failed requests.
@@ -230,7 +231,13 @@ impl Mdt {
         let (fid, _, _) = target;
         let tried = failure.tried_movers.join(", ");
 
-        match untried(target, &failure.tried_movers) {
+        // A mover that was away for longer than its grace period may be the one that can find the copy.
+        let untried = untried(target, &failure.tried_movers);
+        if untried != UntriedMover::NoneLeft && failure.path_of_lost_copy.is_some() {
+            failure.path_of_unfound_copy = failure.path_of_lost_copy.take();
+        }
+
+        match untried {
             // With truncated data, the resubmission would not be the request that the user made.
             UntriedMover::Available if can_resubmit && !failure.truncated => {
                 tracing::info!(%fid, tried, "restore found no copy; resubmitting it for another mover");

@@ -210,6 +210,7 @@ fn a_copy_is_lost_when_the_last_untried_mover_is_gone_and_a_new_mover_is_still_t
     assert_eq!(lost_and_unconfirmed(&s), (1, 0));
     add_mover(&mut s, 3);
     assert_eq!(resubmitted_cookies(&s.pass(1)), [1]);
+    assert_eq!(lost_and_unconfirmed(&s), (0, 0));
     s.answer_request(1, 0);
     let effects = s.lustre(vec![item(Action::Restore, 1, 50, "")]);
     assert_eq!(taker(&mut s, &effects), 3);
