@@ -1,6 +1,7 @@
 #!/usr/bin/python3 -B
 """Runs the soak test. See `--help`, and docs/internals/soak.md."""
 
+import json
 import shlex
 import signal
 import sys
@@ -12,7 +13,7 @@ from faults import Faults
 from hosts import Hosts
 from model import ARCHIVED_AREAS, Area, Check, Violation, Work
 from options import TEST_DIRECTORY, Options, parse_options
-from recovery import Recovery
+from recovery import ARCHIVE_IDS, Recovery
 from report import Report
 from schedule import plan_round
 from workload import ArchiveUser, ScratchUser, User
@@ -99,6 +100,14 @@ class Soak:
         for rule in RULES_TO_ENABLE:
             self.hosts.run(self.options.roles.managers[0], f"ctool policy enable {rule}")
         watch.wait_until_healthy(self.hosts, self.report)
+        self.hosts.wait(Check.TEST, self.find_missing_mover)
+
+    def find_missing_mover(self) -> str | None:
+        """An idle site is healthy even if one of its copytools has never started."""
+        movers = json.loads(self.hosts.run(self.options.roles.managers[0], "ctool mover list --json"))
+        served = {number for mover in movers if mover["connected"] for number in mover["archive_ids"]}
+        missing = sorted(set(ARCHIVE_IDS.values()) - served)
+        return f"no mover serves the archive ids {missing}" if missing else None
 
     def run_rounds(self) -> None:
         """A calm follows each round, because a later fault could end a wait that would last for good."""
