@@ -504,3 +504,41 @@ impl Undeleter<'_> {
 pub fn add_to_index(entry: Entry, index: &dyn Index) -> Result<()> {
     index.add_undeleted(&Row { entry, ..Row::default() })
 }
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_policy_api::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_that_is_older_than_its_file_is_not_removed_and_needs_a_witness_to_be_used() {
+        const OWNER: u32 = 1000;
+        let written = |seconds: u64| CopyRecord::Present { generation: seconds * 1_000_000_000, checksum: 0 };
+        let undated = CopyRecord::Missing { checksum_of_zeros: 0 };
+        let attributes = Attributes { uid: OWNER, size: 5, ctime: Timestamp(100), ..Attributes::default() };
+
+        // The columns: the copy's record and owner, what Lustre knew of a copy, and the two results.
+        for (record, uid, state, is_older, is_usable) in [
+            (written(200), 7, CopyState::Absent, false, true),
+            (written(50), OWNER, CopyState::Absent, true, false),
+            (written(50), OWNER, CopyState::Kept, true, true),
+            (written(50), 7, CopyState::Kept, true, false),
+            (undated, OWNER, CopyState::Kept, false, true),
+            (undated, OWNER, CopyState::Absent, true, true),
+            (undated, 7, CopyState::Kept, true, false),
+        ] {
+            let copy = StoredCopy {
+                archive: Default::default(),
+                size: 9,
+                record,
+                mtime: Timestamp(10),
+                uid,
+                gid: 0,
+            };
+            let file = Deleted { attributes: attributes.clone(), copy: state, ..Deleted::default() };
+            let results = (predates(copy, &file), may_belong_to(copy, &file));
+            assert_eq!(results, (is_older, is_usable), "{record:?} of {uid}, {state:?}");
+        }
+    }
+}

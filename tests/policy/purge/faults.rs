@@ -242,3 +242,20 @@ fn a_restart_continues_a_run_within_the_rest_of_its_limits() {
         assert!(files_left.contains(&existing(&bed, &names).len()), "{limits}");
     }
 }
+
+#[test]
+fn a_purge_waits_for_the_reload_of_a_new_exemption() {
+    let bed = Testbed::start("purge-unloaded");
+    create_old(&bed, &["thesis", "old"]);
+    let mut engine = start_and_publish(&bed, &policy(""));
+
+    let exempting = policy("exemptions: [{when: name == 'thesis'}]");
+    engine.write_policy(&exempting);
+    super::make_old(&engine.policy_path());
+    bed.wait("the rule is blocked", || engine.alert("rule_blocked", RULE).is_some());
+    assert!(!engine.ctool(&["policy", "empty-quarantine", "--yes", RULE]).status.success());
+
+    engine.reload(&exempting);
+    run_until_gone(&bed, &engine, "old");
+    assert_eq!(existing(&bed, &["thesis"]), ["thesis"]);
+}

@@ -398,6 +398,26 @@ fn an_exemption_in_a_new_narrower_rule_saves_a_quarantined_file() {
 }
 
 #[test]
+fn a_move_into_an_exempt_tree_also_saves_the_files_of_a_removed_directory() {
+    let bed = Testbed::start("quarantine-removed-directory");
+    create_old(&bed, &["project/run/result"]);
+    let engine =
+        start_and_publish(&bed, &policy("quarantine: 7d, exemptions: [{when: 'path under \"keep\"'}]"));
+    run_until_gone(&bed, &engine, "project/run/result");
+
+    fs::remove_dir(bed.mount(0).join("project/run")).unwrap();
+    fs::rename(bed.mount(0).join("project"), bed.mount(0).join("keep")).unwrap();
+    let kept = bed.mount(0).join("keep/run/result");
+    let list = ["undelete", "--list", kept.to_str().unwrap()];
+    bed.wait("the file is listed under its new path", || engine.ctool(&list).status.success());
+
+    assert!(engine.ctool(&["policy", "empty-quarantine", "--yes", RULE]).status.success());
+    bed.wait("the file is kept without a name", || engine.has_alert("quarantine_failed"));
+    undelete(&bed, &engine, "keep/run/result");
+    assert_eq!(fs::read_to_string(kept).unwrap(), "project/run/result");
+}
+
+#[test]
 fn an_inherited_batch_gets_the_longest_quarantine() {
     let bed = Testbed::start("quarantine-inherited-period");
     create_old(&bed, &["file"]);

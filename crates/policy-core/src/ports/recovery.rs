@@ -37,6 +37,10 @@ pub struct OldCopy {
     /// The copy is in the archive of another copytool, which records no file system. Any file system can have
     /// written it, because they all use the same FIDs.
     pub is_of_unknown_file_system: bool,
+    /// The copy's checksum is that of zeros, so it may be of a placeholder for a rebind.
+    pub holds_only_zeros: bool,
+    /// The copy was changed after its checksum was recorded, and nothing shows that a copytool has done that.
+    pub has_unexplained_change: bool,
     pub stored: StoredCopy,
     /// The value of [`crate::file::ORIGIN`] for a file that uses this copy.
     pub origin: Vec<u8>,

@@ -187,6 +187,10 @@ impl Creator<'_> {
             None => (version::attributes_without_copy(file), None),
             Some((copy, age)) => {
                 match age {
+                    // Without a reference, no restore would notice if that change is damage.
+                    Age::Same if copy.has_unexplained_change && file.reference.is_none() => {
+                        shortcomings.extend([Shortcoming::UnverifiedCopy]);
+                    }
                     Age::Same => {}
                     Age::Older => shortcomings.extend([Shortcoming::OlderVersion]),
                     // Only its mtime makes such a copy look newer, and damage sets the mtime too.

@@ -53,6 +53,8 @@ fn copy(second: u64) -> OldCopy {
     OldCopy {
         has_squashed_owner: false,
         is_of_unknown_file_system: false,
+        holds_only_zeros: false,
+        has_unexplained_change: false,
         stored: StoredCopy { archive: ArchiveId(1), size, record, mtime, uid: 0, gid: 0 },
         origin: Vec::new(),
     }
@@ -162,6 +164,19 @@ fn a_copy_of_an_unknown_file_system_is_trusted_only_with_the_size_and_the_mtime_
         let copies = Copies { latest: copy.clone(), restorable: copy };
         let age = chosen(&Attributes { reference: None, ..file(flags) }, &copies, Latest).map(|(_, age)| age);
         assert_eq!(age, expected, "{flags} {second} {uid}");
+    }
+}
+
+#[test]
+fn a_placeholder_gets_the_copy_of_its_rebind() {
+    let zeros = OldCopy { holds_only_zeros: true, ..copy(CATALOGED) };
+    for (latest, preference, expected) in [
+        (copy(50), Latest, (50, Age::Unknown)),
+        (copy(50), OfCatalog, (100, Age::Same)),
+        (zeros.clone(), Latest, (100, Age::Same)),
+    ] {
+        let copies = Copies { latest: Some(latest), restorable: Some(zeros.clone()) };
+        assert_eq!(chosen(&file(ARCHIVED), &copies, preference), Some(expected), "{preference:?}");
     }
 }
 

@@ -79,6 +79,18 @@ fn choose_by_fid(
             || file.origin() == Some(copy.origin.as_slice())
             || is_plausible(copy.stored, file, preference))
     {
+        // A rebind has moved the zeros of a placeholder to the trash. The copy that took their place keeps its
+        // generation, so it does not look newer.
+        if preference == Preference::Latest
+            && copy.holds_only_zeros
+            && copy.stored.size > 0
+            && let Some(rebound) = latest
+                .as_ref()
+                .filter(|latest| !latest.holds_only_zeros && latest.stored.size == copy.stored.size)
+        {
+            return Ok(Some((rebound.clone(), Age::Unknown)));
+        }
+
         // If the copy's checksum record is lost, `restorable` compares the copy with the file's reference
         // instead. The copy may still turn out to be a later version.
         if is_suspect(copy.stored, file) {

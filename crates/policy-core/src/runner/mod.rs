@@ -118,6 +118,16 @@ enum RunLimits {
     RestAfter(Amount),
 }
 
+/// Whether the policy file protects files that the loaded policy does not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PendingReload {
+    None,
+    /// The file has just been edited, and the reload may be on its way.
+    Recent,
+    /// The text is the reason for the status.
+    Overdue(String),
+}
+
 #[derive(Debug)]
 pub struct Runner {
     /// The MDTs that have a changelog reader.
@@ -129,7 +139,8 @@ pub struct Runner {
     /// The end of the wait after a clock jump.
     clock_jump_wait_end: Mono,
     next_idle_measurement: Mono,
-    /// This field and the next two apply only to a purge rule.
+    /// This field and the following ones apply only to a purge rule.
+    pending_reload: PendingReload,
     rule_clock: RuleClock,
     mds_clock: MdsClock,
     next_sweep: Mono,
@@ -158,6 +169,7 @@ impl Runner {
             last_step: now,
             clock_jump_wait_end: now.mono,
             next_idle_measurement: now.mono,
+            pending_reload: PendingReload::None,
             rule_clock: RuleClock { uptime_at_start, started: now.mono },
             mds_clock: MdsClock::default(),
             next_sweep: now.mono,
@@ -215,6 +227,11 @@ impl Runner {
                 ..PurgeState::default()
             });
         }
+    }
+
+    /// While a reload is pending, the rule makes only dry runs.
+    pub fn set_pending_reload(&mut self, pending_reload: PendingReload) {
+        self.pending_reload = pending_reload;
     }
 
     /// Returns whether a run is in progress and not blocked. Frequent steps then keep the movers busy.
@@ -345,6 +362,13 @@ impl Runner {
             return Ok(Progress::Ended(RunEnd::Stopped));
         }
 
+        match (&self.pending_reload, mode) {
+            (PendingReload::None, _) | (_, Mode::DryRun) => {}
+            (PendingReload::Recent, _) => return Ok(Progress::Waiting),
+            (PendingReload::Overdue(reason), _) => {
+                return Ok(Progress::Blocked(Blocked::Error(reason.clone())));
+            }
+        }
         if !matches!(self.phase, Phase::Purging(_)) && self.must_wait_for_scan(context)? {
             return Ok(Progress::Blocked(Blocked::IndexIncomplete));
         }

@@ -238,6 +238,8 @@ impl OldArchives {
             return Ok(Some(OldCopy {
                 has_squashed_owner,
                 is_of_unknown_file_system: archive.owner != self.owner,
+                holds_only_zeros: copy.version.is_some_and(|version| version.is_only_zeros()),
+                has_unexplained_change: copy.mtime_was_reset && copy.copied_reference.is_none(),
                 stored: stored_copy(id, &copy),
                 origin: Origin::of_copy(owner, &copy).to_string().into_bytes(),
             }));

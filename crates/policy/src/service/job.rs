@@ -263,9 +263,8 @@ fn start_runner<'a>(
     let mut unloaded = UnloadedProtections::default();
 
     Ok(Box::new(move || {
-        if rule.action.purge().is_some() && unloaded.must_wait(&engine.policy_path, policy, rule)? {
-            ticket = None;
-            return Ok(POLL_DELAY);
+        if rule.action.purge().is_some() {
+            runner.set_pending_reload(unloaded.check(&engine.policy_path, policy, rule));
         }
         if runner.is_selecting() && !ticket.get_or_insert_with(|| passes.join()).has_turn() {
             return Ok(POLL_DELAY);

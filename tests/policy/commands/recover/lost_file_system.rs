@@ -473,3 +473,23 @@ fn a_later_copy_without_a_checksum_is_not_taken_on_trust() {
     let (_, listed) = site.recover(&format!("--from {archive} ."), 1);
     assert_eq!(listed["file"]["shortcomings"][1], "unverified_copy");
 }
+
+#[test]
+fn without_a_catalog_a_copy_that_was_changed_in_the_archive_is_listed() {
+    let Some(lost) = start_testbed("recover-changed-lost") else { return };
+    let site = Site::start(&lost, "catalog_interval: never");
+    site.write(&[("intact", "good data"), ("changed", "good data")]);
+    site.archive();
+
+    // A file system that stores whole seconds makes damage look like the work of `lhsmtool_posix`.
+    let archive = archive_of(&lost);
+    let copy = harness::copy_path(Path::new(&archive), &site.fid("changed"));
+    drop(site);
+    fs::write(&copy, "evil data").unwrap();
+    File::open(&copy).unwrap().set_modified(std::time::UNIX_EPOCH + Duration::from_secs(1 << 31)).unwrap();
+
+    let bed = Testbed::start("recover-changed-new");
+    let (_, listed) = Site::successor(&bed, &[&archive]).recover(&format!("--from {archive} ."), 1);
+    assert_eq!(listed.keys().collect::<Vec<_>>(), ["changed"]);
+    assert_eq!(listed["changed"]["shortcomings"][0], "unverified_copy");
+}

@@ -128,7 +128,11 @@ fn read(
 ) -> Result<Vec<Result<Option<Reading>>>> {
     let parents: BTreeSet<_> = files.iter().flat_map(|file| &file.names).map(|name| name.parent).collect();
     let parents = Vec::from_iter(parents);
-    let directories = parents.iter().copied().zip(run.ports.files.directory_paths(&parents)).collect();
+    let mut directories = BTreeMap::new();
+    for (parent, path) in parents.iter().copied().zip(run.ports.files.directory_paths(&parents)) {
+        let is_deleted = path == Ok(DirectoryPath::Deleted);
+        directories.insert(parent, if is_deleted { path_of_deleted_directory(parent, run) } else { path });
+    }
 
     let fids: Vec<_> = files.iter().map(|file| file.fid).collect();
     let attributes = run.ports.quarantine.attributes(batch, &fids);
@@ -276,6 +280,32 @@ impl<'a> Protections<'a> {
                 && decider_of(rule).selects(file) >= Verdict::Unknown
         })
     }
+}
+
+/// Returns the path that a deleted directory would have now, because a directory above it may have moved since.
+/// Undelete lists its files under that path.
+fn path_of_deleted_directory(mut directory: Fid, run: &PurgeContext<'_, '_>) -> Result<DirectoryPath> {
+    let mut names = Vec::new();
+    // Records from different times can form a cycle.
+    let mut seen = BTreeSet::new();
+    while seen.insert(directory)
+        && let Some(Deleted { parent, path: Some(path), .. }) =
+            run.context.ports.index.deleted_file(directory)?
+    {
+        names.push(paths::split(&path).1.to_vec());
+        directory = parent;
+    }
+    if names.is_empty() {
+        return Ok(DirectoryPath::Deleted);
+    }
+
+    Ok(match run.ports.files.directory_paths(&[directory]).pop().transpose()? {
+        Some(DirectoryPath::Known(mut path)) => {
+            names.iter().rev().for_each(|name| paths::push(&mut path, name));
+            DirectoryPath::Known(path)
+        }
+        Some(DirectoryPath::Deleted | DirectoryPath::Unknown) | None => DirectoryPath::Deleted,
+    })
 }
 
 /// Returns the recorded paths of a file, and a further one for each name whose directory has moved. That is

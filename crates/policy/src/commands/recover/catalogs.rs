@@ -58,13 +58,13 @@ pub(super) fn choose_latest<'a>(
     owner: Option<FileSystemId>,
 ) -> Result<Option<(DestinationCatalogs<'a>, Chosen)>> {
     let mut later = Vec::new();
-    let mut has_unreadable = false;
-    let own_time = latest_time(own, owner, &mut has_unreadable)?;
+    let LatestManifest { time: own_time, has_unreadable_later_one: mut has_unreadable } =
+        latest_manifest(own, owner)?;
     for (_, sibling) in siblings {
-        if let time @ Some(_) = latest_time(*sibling, owner, &mut has_unreadable)?
-            && time > own_time
-        {
-            later.push((*sibling, time));
+        let latest = latest_manifest(*sibling, owner)?;
+        has_unreadable |= latest.has_unreadable_later_one;
+        if latest.time > own_time {
+            later.push((*sibling, latest.time));
         }
     }
     later.sort_by_key(|(_, time)| Reverse(*time));
@@ -108,7 +108,9 @@ pub(super) fn compare_with_other_file_systems(
     for other in others {
         let owner = other.owner().map_err(|error| error.to_string())?;
         let name = other.name();
-        match latest_time(*other, owner, &mut chosen.is_fallback)? {
+        let latest = latest_manifest(*other, owner)?;
+        chosen.is_fallback |= latest.has_unreadable_later_one;
+        match latest.time {
             Some(time) if time > chosen.catalog.manifest().current_until => {
                 warn(&format!(
                     "{name} has a later catalog of another file system; use `--from {name}`, or confirm this one \
@@ -125,30 +127,34 @@ pub(super) fn compare_with_other_file_systems(
     Ok(())
 }
 
-/// Returns the time of the latest manifest that can be read, and sets `has_unreadable` if a later one cannot. A
-/// destination with the catalogs of several file systems has no time.
-fn latest_time(
-    destination: &dyn Destination,
-    owner: Option<FileSystemId>,
-    has_unreadable: &mut bool,
-) -> Result<Option<Timestamp>> {
+/// What the manifests of a destination show of its latest catalog.
+#[derive(Default)]
+struct LatestManifest {
+    /// The time of the latest manifest that can be read.
+    time: Option<Timestamp>,
+    has_unreadable_later_one: bool,
+}
+
+/// A destination with the catalogs of several file systems has no time.
+fn latest_manifest(destination: &dyn Destination, owner: Option<FileSystemId>) -> Result<LatestManifest> {
     let store = DestinationCatalogs(destination);
     let ids = catalog::list(&store)?;
+    let mut latest = LatestManifest::default();
     if !is_only_of(&ids, owner) {
-        return Ok(None);
+        return Ok(latest);
     }
 
     for id in ids.into_iter().rev() {
         match Manifest::read(&store, id) {
-            Ok(manifest) => return Ok(Some(manifest.current_until)),
+            Ok(manifest) => return Ok(LatestManifest { time: Some(manifest.current_until), ..latest }),
             Err(error) => warn(&format!(
                 "{} may have a later catalog: {error}; use --catalog to confirm your choice",
                 destination.name()
             )),
         }
-        *has_unreadable = true;
+        latest.has_unreadable_later_one = true;
     }
-    Ok(None)
+    Ok(latest)
 }
 
 fn is_only_of(ids: &[CatalogId], owner: Option<FileSystemId>) -> bool {

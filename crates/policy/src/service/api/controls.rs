@@ -9,6 +9,7 @@ use coordinatool_policy_api::rule::{Blocked, Mode, RuleState};
 use coordinatool_policy_core::documents::{self, Controls};
 use coordinatool_policy_core::policy::{Policy, Rule};
 use coordinatool_policy_core::ports::{self, Index};
+use coordinatool_policy_core::runner::PendingReload;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -86,11 +87,12 @@ impl Command {
             .map(|cause| Problem::new(ErrorKind::Conflict, Conflict::PurgeIsBlocked { rule, cause })))
     }
 
-    /// A rule that waits for a reload would serve the request only afterwards, when it can have other files.
+    /// Just after an edit of the policy file, a rule already drops the request, but does not yet count as blocked.
     pub(super) fn refusal_by_waiting_rule(&self, policy_path: &Path, policy: &Policy) -> Option<Problem> {
         let Self::Rule(name, RuleCommand::EmptyQuarantine) = self else { return None };
         let rule = find_rule(policy, name).ok()?;
-        let must_wait = UnloadedProtections::default().must_wait(policy_path, policy, rule).unwrap_or(true);
+        let must_wait =
+            UnloadedProtections::default().check(policy_path, policy, rule) != PendingReload::None;
         must_wait.then(|| Problem::new(ErrorKind::Conflict, Conflict::NotReloaded { rule: name }))
     }
 

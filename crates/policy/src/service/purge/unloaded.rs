@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use coordinatool_policy_core::policy::{Policy, Rule};
-use coordinatool_policy_core::ports::{Error, Result};
+use coordinatool_policy_core::runner::PendingReload;
 
 use crate::setup;
 
@@ -20,13 +20,7 @@ pub(in crate::service) struct UnloadedProtections {
 }
 
 impl UnloadedProtections {
-    /// Returns whether the rule must wait for a reload. Fails if that takes too long.
-    pub(in crate::service) fn must_wait(
-        &mut self,
-        path: &Path,
-        loaded: &Policy,
-        rule: &Rule,
-    ) -> Result<bool> {
+    pub(in crate::service) fn check(&mut self, path: &Path, loaded: &Policy, rule: &Rule) -> PendingReload {
         let version = path.metadata().and_then(|file| Ok((file.modified()?, file.len()))).ok();
         if version.is_none() || version != self.version {
             *self = match setup::load(path) {
@@ -37,15 +31,16 @@ impl UnloadedProtections {
             };
         }
 
-        // The age comes from the file, because an error restarts the rule, and the alert must last.
-        let is_recent = version.is_some_and(|(mtime, _)| mtime.elapsed().is_ok_and(|age| age <= RELOAD_TIME));
-        if self.protects_more && !is_recent {
-            return Err(Error::Policy(format!(
-                "{} has changed exemptions or exclusions, or is invalid, so the purge waits; reload the engine",
+        if !self.protects_more {
+            PendingReload::None
+        } else if version.is_some_and(|(mtime, _)| mtime.elapsed().is_ok_and(|age| age <= RELOAD_TIME)) {
+            PendingReload::Recent
+        } else {
+            PendingReload::Overdue(format!(
+                "{} has changed exemptions or exclusions, or is invalid, and needs a reload of the engine",
                 path.display()
-            )));
+            ))
         }
-        Ok(self.protects_more)
     }
 }
 
@@ -84,13 +79,15 @@ mod tests {
             ("notice: 4d", false),
         ] {
             write(keys);
-            assert_eq!(unloaded.must_wait(file.path(), &loaded, &loaded.rules[0]), Ok(must_wait), "{keys}");
+            let expected = if must_wait { PendingReload::Recent } else { PendingReload::None };
+            assert_eq!(unloaded.check(file.path(), &loaded, &loaded.rules[0]), expected, "{keys}");
         }
 
         write("unless: owner == 7");
         file.as_file().set_modified(SystemTime::now() - 2 * RELOAD_TIME).unwrap();
         for path in [file.path(), &file.path().with_extension("moved")] {
-            assert!(UnloadedProtections::default().must_wait(path, &loaded, &loaded.rules[0]).is_err());
+            let pending = UnloadedProtections::default().check(path, &loaded, &loaded.rules[0]);
+            assert!(matches!(pending, PendingReload::Overdue(_)));
         }
     }
 }

@@ -44,6 +44,8 @@ impl OldCopies for OldArchive {
     fn latest(&self, fid: Fid, _: &Attributes) -> Result<Option<OldCopy>> {
         Ok(self.0.get(&fid).map(|copy| OldCopy {
             is_of_unknown_file_system: false,
+            holds_only_zeros: false,
+            has_unexplained_change: false,
             stored: copy.stored,
             origin: origin_of(fid, copy.content),
             has_squashed_owner: false,
