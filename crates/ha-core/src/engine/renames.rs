@@ -29,6 +29,9 @@ impl Engine {
     pub(super) fn keep_decisions_about_renamed_resources(&mut self, old_config: Option<&Config>) {
         let mut former = old_config.map(|old_config| self.decisions_under(old_config)).unwrap_or_default();
         former.extend(self.decisions_about_unconfigured_names());
+        if let Some(old_config) = old_config {
+            self.keep_inherited_maintenances(old_config);
+        }
 
         for old in former {
             let Some(new) = self.successor_of(&old).cloned() else { continue };
@@ -41,6 +44,30 @@ impl Engine {
             if !self.config.resources.contains_key(&old.spec.id) && self.state.stopped.contains(&old.spec.id)
             {
                 self.state.record(Record::ResourceStopped { resource: old.spec.id, stopped: false });
+            }
+        }
+    }
+
+    /// A group that gets another device name or other hosts would no longer inherit the maintenance of a host. It gets
+    /// a maintenance of its own instead.
+    fn keep_inherited_maintenances(&mut self, old_config: &Config) {
+        for resource in old_config.resources.values() {
+            let until =
+                self.view().maintenance_since_unmount(&resource.identity, old_config.hosts_of(resource));
+            if until.is_none() {
+                continue;
+            }
+
+            let old = FormerResource {
+                spec: resource.spec.clone(),
+                hosts: old_config.hosts_of(resource).cloned().collect(),
+                group: resource.group.clone(),
+                flags: GroupFlags { maintenance_until: until, ..GroupFlags::default() },
+            };
+            let namesake = self.config.resources.get(&old.spec.id).map(AsRef::as_ref);
+            let Some(new) = self.successor_of(&old).or(namesake).cloned() else { continue };
+            if self.view().maintenance_since_unmount(&new.identity, self.config.hosts_of(&new)) < until {
+                self.apply_decisions(&old.flags, &new);
             }
         }
     }

@@ -234,15 +234,19 @@ impl View<'_> {
 
     fn plan_manage(&self, group: GroupId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
-        self.group(&group)?;
+        let inherited_maintenance = self.inherited_maintenance(self.group(&group)?);
 
         // The group may have been changed manually, so the manager probes it before it acts.
         let flags = GroupFlags { unmanaged: false, ..self.group_flags(&group) };
+        let mut consequences = vec![format!(
+            "{group} will be probed on all its hosts; if it is running, it stays where it is; otherwise \
+             it will be started on its home host"
+        )];
+        if flags.maintenance_until.or(inherited_maintenance).or(self.state.maintenance_until).is_some() {
+            consequences.push(format!("{group} will not be started before its maintenance has ended"));
+        }
         Ok(CommandPlan {
-            consequences: vec![format!(
-                "{group} will be probed on all its hosts; if it is running, it stays where it is; otherwise \
-                 it will be started on its home host"
-            )],
+            consequences,
             records: vec![Record::GroupFlags { group: group.clone(), flags }],
             follow_up: FollowUp::Reprobe(vec![group.clone()]),
             ..CommandPlan::new(EventKind::Manage, group)

@@ -23,6 +23,8 @@ impl View<'_> {
         for group in self.groups_on(host) {
             consequences.push(if self.is_managed(&group) {
                 format!("{group} will be started on another host once {host} is proven to be off")
+            } else if self.is_managed_apart_from_hosts(&group) {
+                format!("{group} may be started on another host once {host} is proven to be off, despite the maintenance")
             } else {
                 format!(
                     "{group} will go down with the host and will not be started elsewhere, because it is \

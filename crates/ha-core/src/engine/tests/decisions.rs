@@ -154,3 +154,20 @@ fn the_maintenances_of_a_group_and_of_its_former_host_are_independent() {
         assert!(has_started_a_pool(&harness) && harness.stored.stopped.is_empty(), "{change:?}");
     }
 }
+
+#[test]
+fn an_inherited_maintenance_survives_a_new_device_name_and_new_hosts() {
+    let other_pool = config("{name: tank, kind: heartbeat/ZFS, parameters: {pool: other}}", &["tank"]);
+    let mut other_hosts = config(TANK, &["tank"]);
+    let group = std::sync::Arc::make_mut(other_hosts.groups.get_mut("tank").unwrap());
+    (group.home, group.failover) = ("h1".into(), Vec::new());
+
+    for new in [other_pool, other_hosts] {
+        let mut harness = after(config(TANK, &["tank"]), "tank", maintenance("h0", 60 * MINUTE));
+        harness.submit(Command::Reload { config: Box::new(new) }).unwrap();
+        harness.run(50 * MINUTE);
+        assert!(!has_started_a_pool(&harness), "{:?}", harness.log);
+        harness.run(10 * MINUTE);
+        assert!(has_started_a_pool(&harness), "{:?}", harness.log);
+    }
+}

@@ -1,6 +1,6 @@
 //! Which groups and hosts the manager may act on, according to its mode and to the decisions of operators.
 
-use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_api::ids::{GroupId, HostId, Identity, ResourceId};
 use coordinatool_ha_model::command::{Denial, DeniedKind};
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
@@ -76,11 +76,7 @@ impl View<'_> {
     /// Returns true if the manager may act on a group. The unmanaged flag overrides everything else, and
     /// maintenance makes a group temporarily unmanaged.
     pub(crate) fn is_managed(&self, group: &GroupId) -> bool {
-        let flags = self.state.groups.get(group);
-        if flags.is_some_and(|flags| flags.unmanaged || flags.maintenance_until.is_some()) {
-            return false;
-        }
-        if self.state.maintenance_until.is_some() || self.groups.is_held_by_job(group) {
+        if !self.is_managed_apart_from_hosts(group) {
             return false;
         }
         let Some(group) = self.config.groups.get(group) else { return false };
@@ -100,18 +96,33 @@ impl View<'_> {
         !group.hosts().any(|host| self.in_maintenance(host) && self.was_last_active_on(&group.id, host))
     }
 
+    /// Like [`Self::is_managed`], but ignores the maintenance of hosts.
+    pub(crate) fn is_managed_apart_from_hosts(&self, group: &GroupId) -> bool {
+        let flags = self.state.groups.get(group);
+        !flags.is_some_and(|flags| flags.unmanaged || flags.maintenance_until.is_some())
+            && self.state.maintenance_until.is_none()
+            && !self.groups.is_held_by_job(group)
+    }
+
     /// Returns the end of the maintenance of a host on which a member of the group has stopped during that maintenance.
     /// The operator who has unmounted it may now be using it elsewhere.
     pub(crate) fn inherited_maintenance(&self, group: &Group) -> Option<i64> {
+        let members = group.members.iter().filter_map(|member| self.config.resources.get(member));
+        members.filter_map(|member| self.maintenance_since_unmount(&member.identity, group.hosts())).max()
+    }
+
+    /// Like [`Self::inherited_maintenance`], for one resource and these hosts.
+    pub(crate) fn maintenance_since_unmount<'h>(
+        &self,
+        identity: &Identity,
+        hosts: impl Iterator<Item = &'h HostId>,
+    ) -> Option<i64> {
         let end_on = |host: &HostId| {
             let until = self.state.hosts.get(host)?.maintenance_until?;
-            let mut members = group.members.iter().filter_map(|member| self.config.resources.get(member));
-            let was_unmounted = members.any(|member| {
-                self.has_mark(&Mark::Unmounted { host: host.clone(), identity: member.identity.clone() })
-            });
-            was_unmounted.then_some(until)
+            self.has_mark(&Mark::Unmounted { host: host.clone(), identity: identity.clone() })
+                .then_some(until)
         };
-        group.hosts().filter_map(end_on).max()
+        hosts.filter_map(end_on).max()
     }
 
     /// Returns the probes that must still show where the members of a group are, after `ctool ha manage` or
