@@ -41,6 +41,17 @@ pub struct PurgeState {
     pub list_error: Option<String>,
     /// Why files could not be given back or deleted when the quarantine was last checked.
     pub quarantine_problem: Option<QuarantineProblem>,
+    /// Present while a request to empty the quarantine is unfinished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub emptying: Option<Emptying>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Emptying {
+    Running,
+    /// The work does not continue by itself, because the rule may have taken over other files since.
+    Interrupted,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]

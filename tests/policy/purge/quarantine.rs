@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::time::SystemTime;
 
-use harness::Testbed;
 use harness::policy::Engine;
+use harness::{Control, Testbed};
 
 use super::super::{start_hsm, tiers};
 use super::{
@@ -399,22 +399,42 @@ fn an_exemption_in_a_new_narrower_rule_saves_a_quarantined_file() {
 
 #[test]
 fn a_move_into_an_exempt_tree_also_saves_the_files_of_a_removed_directory() {
-    let bed = Testbed::start("quarantine-removed-directory");
-    create_old(&bed, &["project/run/result"]);
-    let engine =
-        start_and_publish(&bed, &policy("quarantine: 7d, exemptions: [{when: 'path under \"keep\"'}]"));
-    run_until_gone(&bed, &engine, "project/run/result");
+    for changelog_user in ["", "changelog_user: none\n"] {
+        let bed = Testbed::start("quarantine-removed-directory");
+        create_old(&bed, &["project/run/result"]);
+        let rule = policy("quarantine: 7d, exemptions: [{when: 'path under \"keep\"'}]");
+        let engine = start_and_publish(&bed, &format!("{changelog_user}{rule}"));
+        run_until_gone(&bed, &engine, "project/run/result");
 
-    fs::remove_dir(bed.mount(0).join("project/run")).unwrap();
-    fs::rename(bed.mount(0).join("project"), bed.mount(0).join("keep")).unwrap();
-    let kept = bed.mount(0).join("keep/run/result");
-    let list = ["undelete", "--list", kept.to_str().unwrap()];
-    bed.wait("the file is listed under its new path", || engine.ctool(&list).status.success());
+        fs::remove_dir(bed.mount(0).join("project/run")).unwrap();
+        fs::rename(bed.mount(0).join("project"), bed.mount(0).join("keep")).unwrap();
+        assert!(engine.ctool(&["policy", "empty-quarantine", "--yes", RULE]).status.success());
+        bed.wait("the file is kept without a name", || engine.has_alert("quarantine_failed"));
+
+        assert!(engine.ctool(&["policy", "scan", "--wait"]).status.success());
+        undelete(&bed, &engine, "keep/run/result");
+        assert_eq!(fs::read_to_string(bed.mount(0).join("keep/run/result")).unwrap(), "project/run/result");
+    }
+}
+
+#[test]
+fn an_emptying_that_a_restart_has_interrupted_raises_an_alert() {
+    let bed = Testbed::start("quarantine-interrupted-emptying");
+    create_old(&bed, &["file"]);
+    let mut engine = start_and_publish(&bed, &policy("quarantine: 7d"));
+    run_until_gone(&bed, &engine, "file");
+
+    // The emptying waits for the stopped MDT.
+    bed.lustre().client().command(&Control::StopMdt { index: 0 }, &[]).unwrap();
+    assert!(engine.ctool(&["policy", "empty-quarantine", "--yes", RULE]).status.success());
+    bed.wait("the emptying has begun", || engine.rule(RULE)["purge"]["emptying"] == "running");
+    engine.process().kill();
+    bed.lustre().client().command(&Control::StartMdt { index: 0 }, &[]).unwrap();
+    engine.spawn();
+    bed.wait("the alert is raised", || engine.has_alert("quarantine_not_emptied"));
 
     assert!(engine.ctool(&["policy", "empty-quarantine", "--yes", RULE]).status.success());
-    bed.wait("the file is kept without a name", || engine.has_alert("quarantine_failed"));
-    undelete(&bed, &engine, "keep/run/result");
-    assert_eq!(fs::read_to_string(kept).unwrap(), "project/run/result");
+    bed.wait("the alert ends", || !engine.has_alert("quarantine_not_emptied") && batches(&bed) == 0);
 }
 
 #[test]

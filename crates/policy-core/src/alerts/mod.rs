@@ -12,6 +12,7 @@ use coordinatool_base::text::count;
 use coordinatool_policy_api::alerts::{AlertKind, PolicyAlert, StatusAlert, SuggestedAction};
 use coordinatool_policy_api::probe::{ChangelogFault, MissingRecords};
 use coordinatool_policy_api::protections::EmptyProtection;
+use coordinatool_policy_api::purge::Emptying;
 use coordinatool_policy_api::rule::{Blocked, Mode, RunEnd};
 use coordinatool_policy_api::status::{
     CatalogStatus, ChangelogStatus, EngineStatus, IndexStatus, Problem, RuleStatus, Status,
@@ -396,6 +397,13 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
             text,
             Some(SuggestedAction::ShowPolicyStatus),
         ));
+    } else if purge.emptying == Some(Emptying::Interrupted) {
+        let text = format!(
+            "rule {name} was interrupted while it emptied its quarantine, which still has {}; repeat `ctool policy \
+             empty-quarantine {name}`, or keep the files with `ctool policy run {name}`",
+            count(purge.quarantined.files, "file")
+        );
+        alerts.push(AlertKind::QuarantineNotEmptied.warning(name, text, None));
     }
     alerts
 }

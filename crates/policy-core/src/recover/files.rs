@@ -180,8 +180,13 @@ impl Creator<'_> {
         };
 
         // An empty file needs no copy, and must not get the data of an earlier version. So use a copy for it
-        // only if the copy is known to be of the same or a newer version.
-        let chosen = chosen.filter(|(_, age)| file.size > 0 || matches!(age, Age::Same | Age::Newer));
+        // only if the copy is known to be of the same or a newer version, or may be that of a rebind.
+        let may_be_placeholder = file.hsm.has(HS_RELEASED);
+        let chosen = chosen.filter(|(_, age)| match age {
+            Age::Same | Age::Newer => true,
+            Age::Unknown => file.size > 0 || may_be_placeholder,
+            Age::Older => file.size > 0,
+        });
         let (attributes, copy) = match chosen {
             None if file.file_type == FileType::File && file.size > 0 => return Ok(Err(Obstacle::NoCopy)),
             None => (version::attributes_without_copy(file), None),

@@ -170,13 +170,16 @@ fn a_copy_of_an_unknown_file_system_is_trusted_only_with_the_size_and_the_mtime_
 #[test]
 fn a_placeholder_gets_the_copy_of_its_rebind() {
     let zeros = OldCopy { holds_only_zeros: true, ..copy(CATALOGED) };
+    let empty = OldCopy { stored: StoredCopy { size: 0, ..zeros.stored }, ..zeros.clone() };
     for (latest, preference, expected) in [
         (copy(50), Latest, (50, Age::Unknown)),
         (copy(50), OfCatalog, (100, Age::Same)),
         (zeros.clone(), Latest, (100, Age::Same)),
     ] {
-        let copies = Copies { latest: Some(latest), restorable: Some(zeros.clone()) };
-        assert_eq!(chosen(&file(ARCHIVED), &copies, preference), Some(expected), "{preference:?}");
+        for placeholder in [&zeros, &empty] {
+            let copies = Copies { latest: Some(latest.clone()), restorable: Some(placeholder.clone()) };
+            assert_eq!(chosen(&file(ARCHIVED), &copies, preference), Some(expected), "{preference:?}");
+        }
     }
 }
 

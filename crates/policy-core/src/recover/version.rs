@@ -81,12 +81,10 @@ fn choose_by_fid(
     {
         // A rebind has moved the zeros of a placeholder to the trash. The copy that took their place keeps its
         // generation, so it does not look newer.
+        let fits = |latest: &&OldCopy| copy.stored.size == 0 || latest.stored.size == copy.stored.size;
         if preference == Preference::Latest
             && copy.holds_only_zeros
-            && copy.stored.size > 0
-            && let Some(rebound) = latest
-                .as_ref()
-                .filter(|latest| !latest.holds_only_zeros && latest.stored.size == copy.stored.size)
+            && let Some(rebound) = latest.as_ref().filter(|latest| !latest.holds_only_zeros).filter(fits)
         {
             return Ok(Some((rebound.clone(), Age::Unknown)));
         }

@@ -24,7 +24,7 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_policy_api::file::Amount;
 use coordinatool_policy_api::index::MdtIndex;
-use coordinatool_policy_api::purge::PurgeState;
+use coordinatool_policy_api::purge::{Emptying, PurgeState};
 use coordinatool_policy_api::rule::{Blocked, Mode, RuleState, RunEnd, RunReport};
 use coordinatool_policy_api::time::Timestamp;
 
@@ -215,7 +215,7 @@ impl Runner {
         }
 
         if rule.action.purge().is_some() {
-            let PurgeState { uptime, epoch, quarantined, removed_directories, .. } =
+            let PurgeState { uptime, epoch, quarantined, removed_directories, emptying, .. } =
                 earlier.unwrap_or_default();
             let lists_outdated = true;
             self.state.purge = Some(PurgeState {
@@ -224,6 +224,7 @@ impl Runner {
                 quarantined,
                 removed_directories,
                 lists_outdated,
+                emptying,
                 ..PurgeState::default()
             });
         }
@@ -391,7 +392,9 @@ impl Runner {
         if is_emptying_requested && mode == Mode::Active && self.state.purge.is_some() {
             // The space is needed now. The run continues afterwards, as it does after a restart.
             self.end_run(rule, RunEnd::Interrupted, now.into());
-            self.start_purge(context, self.purge_setup(RunKind::Emptying, now), None, now)
+            let progress = self.start_purge(context, self.purge_setup(RunKind::Emptying, now), None, now)?;
+            self.state.purge.get_or_insert_default().emptying = Some(Emptying::Running);
+            Ok(progress)
         } else if !matches!(self.phase, Phase::Idle) {
             self.continue_run(context, mode, now, transaction)
         } else if is_requested {
@@ -553,6 +556,9 @@ impl Runner {
         transaction: &mut Transaction,
     ) -> Result<Progress> {
         self.state.unfreed.clear();
+        if let Some(purge) = &mut self.state.purge {
+            purge.emptying = None;
+        }
         let kind = if mode == Mode::DryRun { RunKind::Dry } else { RunKind::Requested };
         let progress = self.start_run(context, kind, RunLimits::Whole, now, transaction)?;
 
@@ -644,6 +650,16 @@ impl Runner {
     /// Does nothing if no run is in progress.
     fn end_run(&mut self, rule: &Rule, end: RunEnd, now: Timestamp) {
         self.phase = Phase::Idle;
+        if let Some(purge) = &mut self.state.purge {
+            let is_cut_short = matches!(end, RunEnd::Interrupted | RunEnd::Stopped | RunEnd::ClockJump);
+            purge.emptying = match purge.emptying {
+                _ if purge.quarantined.files == 0 => None,
+                Some(Emptying::Running) if is_cut_short => Some(Emptying::Interrupted),
+                Some(Emptying::Running) | None => None,
+                Some(Emptying::Interrupted) => Some(Emptying::Interrupted),
+            };
+        }
+
         let Some(mut report) = self.state.current.take() else { return };
         report.end = Some(end);
         report.ended = Some(now);

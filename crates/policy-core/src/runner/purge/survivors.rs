@@ -285,27 +285,30 @@ impl<'a> Protections<'a> {
 /// Returns the path that a deleted directory would have now, because a directory above it may have moved since.
 /// Undelete lists its files under that path.
 fn path_of_deleted_directory(mut directory: Fid, run: &PurgeContext<'_, '_>) -> Result<DirectoryPath> {
+    let index = run.context.ports.index;
     let mut names = Vec::new();
+
     // Records from different times can form a cycle.
     let mut seen = BTreeSet::new();
-    while seen.insert(directory)
-        && let Some(Deleted { parent, path: Some(path), .. }) =
-            run.context.ports.index.deleted_file(directory)?
-    {
-        names.push(paths::split(&path).1.to_vec());
-        directory = parent;
-    }
-    if names.is_empty() {
-        return Ok(DirectoryPath::Deleted);
-    }
+    while seen.insert(directory) {
+        // The directory still has a row if the index has not learned of its deletion.
+        let (parent, name) = match (index.deleted_file(directory)?, index.row(directory)?) {
+            (Some(Deleted { parent, path: Some(path), .. }), _) => (parent, paths::split(&path).1.to_vec()),
+            (_, Some(row)) => (row.entry.parent, row.entry.name),
+            _ => break,
+        };
+        names.push(name);
 
-    Ok(match run.ports.files.directory_paths(&[directory]).pop().transpose()? {
-        Some(DirectoryPath::Known(mut path)) => {
-            names.iter().rev().for_each(|name| paths::push(&mut path, name));
-            DirectoryPath::Known(path)
+        match run.ports.files.directory_paths(&[parent]).pop().transpose()? {
+            Some(DirectoryPath::Known(mut path)) => {
+                names.iter().rev().for_each(|name| paths::push(&mut path, name));
+                return Ok(DirectoryPath::Known(path));
+            }
+            Some(DirectoryPath::Deleted) => directory = parent,
+            Some(DirectoryPath::Unknown) | None => break,
         }
-        Some(DirectoryPath::Deleted | DirectoryPath::Unknown) | None => DirectoryPath::Deleted,
-    })
+    }
+    Ok(DirectoryPath::Deleted)
 }
 
 /// Returns the recorded paths of a file, and a further one for each name whose directory has moved. That is
