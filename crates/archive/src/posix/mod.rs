@@ -196,6 +196,7 @@ impl<V: Volume> Posix<V> {
 
     fn current_copy(&self, fid: Fid, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
         self.check_name()?;
+        self.forget_replaced_copy(fid);
         let inspect_both = || self.paths(fid).map(|path| self.inspect_copy(fid, &path, damaged_record));
         let mut found = inspect_both();
         if matches!(found, [Ok(None), Ok(None)]) && self.forget_missing_names(fid) {
@@ -207,6 +208,17 @@ impl<V: Volume> Posix<V> {
             (None, None) => self.probe(Adopt::Never).map(|()| None),
             (Some(configured), Some(other)) if self.is_newer(&other, &configured) => Ok(Some(other)),
             (configured, other) => Ok(configured.or(other)),
+        }
+    }
+
+    /// An NFS client can show the former copy for a minute after another mover has replaced it, because that file
+    /// still exists in the trash. Nothing in a lookup reveals this, so each lookup needs the help.
+    fn forget_replaced_copy(&self, fid: Fid) {
+        if !self.volume.is_local()
+            && let Some(directory) = self.path(fid).parent()
+        {
+            // The lookup that follows meets the same error.
+            let _ = self.volume.open_directory(directory);
         }
     }
 

@@ -96,7 +96,7 @@ pub trait Volume: Send + Sync {
     /// Returns the names in a directory, in any order.
     fn read_directory(&self, path: &Path) -> io::Result<Vec<String>>;
 
-    /// An NFS client can remember for a minute that a name was missing. Opening its directory makes the client
+    /// An NFS client can remember for a minute which file a name had, if any. Opening its directory makes the client
     /// check for changes (nfs(5), close-to-open consistency).
     fn open_directory(&self, path: &Path) -> io::Result<()>;
 

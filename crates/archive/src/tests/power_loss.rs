@@ -181,6 +181,22 @@ fn a_remove_syncs_the_directories_above_its_entry_only_while_they_are_new() {
     assert_eq!(remove(), 8);
 }
 
+/// Only this makes an NFS client notice that another host has replaced the copy.
+#[test]
+fn a_lookup_on_nfs_opens_the_directory_of_the_copy() {
+    use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+
+    for (kind, must_open) in [(FileSystemKind::Nfs, true), (FileSystemKind::LocalDisk, false)] {
+        let site = site_on(kind, Format::V2, true);
+        site.store(b"one");
+        let events = inotify::init(CreateFlags::NONBLOCK).unwrap();
+        inotify::add_watch(&events, site.copy(0).parent().unwrap(), WatchFlags::OPEN).unwrap();
+
+        assert!(site.roots[0].stat(FID).unwrap().is_some());
+        assert_eq!(rustix::io::read(&events, &mut [0; 1024]).is_ok(), must_open, "{kind:?}");
+    }
+}
+
 #[test]
 fn a_first_copy_on_nfs_takes_at_most_three_syncs_in_either_format() {
     for format in [Format::V1, Format::V2] {
