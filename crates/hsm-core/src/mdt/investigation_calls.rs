@@ -21,6 +21,9 @@ const MAX_UNANSWERED: usize = 128;
 /// requests, it reports the requests of that list as unknown until it sends them again.
 const CONFIRM_AFTER: Duration = Duration::from_secs(30);
 const FIRST_RETRY: Duration = Duration::from_secs(1);
+/// A power cut can take a restore out of the MDT's log, so that it never comes again. Giving up early only costs
+/// the restore its place in the queue, because a later delivery has all its data.
+const MAX_REDELIVERY_WAIT: Duration = Duration::from_secs(480);
 
 impl Mdt {
     /// Sets a detached request aside until it is known whether the MDT still has it.
@@ -125,10 +128,9 @@ impl Mdt {
     }
 
     pub(super) fn has_timed_out(&self, cx: &Context, handle: Handle) -> bool {
-        self.investigations
-            .by_request
-            .get(&handle)
-            .is_some_and(|investigation| cx.now.mono.since(investigation.since) >= investigation_timeout(cx))
+        self.investigations.by_request.get(&handle).is_some_and(|investigation| {
+            cx.now.mono.since(investigation.since) >= investigation_timeout(cx, investigation.stage)
+        })
     }
 
     /// Waits for the MDT to deliver a restore again, as it does after a restart.
@@ -173,7 +175,8 @@ impl Mdt {
 
 /// Returns how long an investigation waits for the MDT to deliver a restore again or to report a file's
 /// state.
-fn investigation_timeout(cx: &Context) -> Duration {
+fn investigation_timeout(cx: &Context, stage: InvestigationStage) -> Duration {
     let timeout = cx.request_timeout();
-    if timeout.is_zero() { Duration::from_secs(3600) } else { timeout }
+    let timeout = if timeout.is_zero() { Duration::from_secs(3600) } else { timeout };
+    if stage == InvestigationStage::AwaitRedelivery { timeout.min(MAX_REDELIVERY_WAIT) } else { timeout }
 }

@@ -142,6 +142,23 @@ fn a_delivery_during_a_resubmission_is_confirmed_before_its_dispatch() {
 }
 
 #[test]
+fn a_restore_that_a_power_cut_has_lost_is_dropped_within_ten_minutes_and_can_still_return() {
+    let mut s =
+        Session::with_mover(HsmConfig { request_timeout: Duration::from_secs(3600), ..with_keepalives() });
+    s.lustre(vec![restore(1, "")]);
+    s.forget_with(1, Ok(HS_EXISTS | HS_ARCHIVED | HS_RELEASED));
+    for _ in 0..570 {
+        for cookie in keepalives(&s.pass(1)) {
+            s.alive(cookie as u32, ENOENT);
+        }
+    }
+    assert_eq!(s.core.counters().doubtful, 0);
+
+    s.lustre(vec![restore(1, "")]);
+    assert_eq!(s.work(1, ANY), [1]);
+}
+
+#[test]
 fn a_forgotten_restore_waits_for_its_redelivery() {
     // The number of seconds until the MDT delivers the restore again, if it does.
     for back in [Some(10), Some(300), None] {
