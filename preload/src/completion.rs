@@ -13,7 +13,7 @@ use crate::engine::{self, NameLookup};
 use crate::real::Hcp;
 use crate::record::{Kind, Record};
 use crate::restore_size::{self, Mismatch};
-use crate::{archive_error, guards, log, record, restore_progress};
+use crate::{archive_error, clock, guards, log, ost_outage, record, restore_progress};
 
 /// A cookie that matches no request. MDTs count cookies up from the current Unix time in seconds.
 const NO_COOKIE: u64 = u64::MAX;
@@ -145,6 +145,21 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
         // This blocks the request from beginning. It fails only for a REMOVE that has already begun.
         let is_cancelled = handle.shared.try_cancel(&key);
         return if is_cancelled { None } else { Some(Withhold::RemoveIsRunning) };
+    }
+
+    // The daemon dispatches the restore again.
+    if action == abi::HSMA_RESTORE
+        && errno == libc::ERANGE
+        && handle.shared.ost_outage.record_refusal(clock::now())
+    {
+        log::line(
+            Level::Warn,
+            &format!("giving {key} back to the coordinator: the MDT has no OST for a new file"),
+        );
+        std::thread::sleep(ost_outage::RETRY_DELAY);
+        if !handle.shared.is_stopped(&key, attempt.generation) {
+            handle.shared.refuse(&key);
+        }
     }
 
     // Another mover may have the request by now, and reporting this result to the MDT could end that mover's

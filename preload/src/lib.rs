@@ -27,6 +27,7 @@ mod handle;
 mod lock;
 mod log;
 mod memory;
+mod ost_outage;
 mod real;
 mod record;
 mod restore_size;

@@ -356,3 +356,25 @@ fn requests_dropped_by_a_copytool_eventually_fail() {
     assert_eq!((files.archived(), mover.copies()), (2, 2));
     daemon.wait_known(0);
 }
+
+#[test]
+fn a_restore_waits_while_its_mdt_has_no_ost() {
+    let bed = Testbed::start("no-ost");
+    let _daemon = Daemon::start(&bed, &Settings::new());
+    let settings = || MoverSettings::new(&bed, "mover", 1);
+    let mut mover = settings().start(&bed);
+    let files = FileSet::create(&bed, 1..2);
+    files.archive(&Request::default());
+    files.wait_archived();
+    files.release();
+    mover.stop();
+
+    let mut refused = settings().argument("--fail").argument("34").start(&bed);
+    files.restore(&Request::default());
+    bed.wait("the restore is tried again", || refused.log().matches("back to the coordinator").count() >= 2);
+    refused.kill();
+
+    let _mover = settings().start(&bed);
+    files.wait_restored();
+    files.check_each_done_once("RESTORE");
+}

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import model
 from hosts import POLL_SECONDS, Hosts
-from model import Check, Mounts, MountSample, Violation
+from model import Check, Excuse, Mounts, MountSample, Violation
 from report import Report
 from workload import User
 
@@ -84,6 +84,9 @@ class MountWatch:
                 if self.locations.setdefault(target, sample.host) != sample.host:
                     self.report.observation(f"{target} is now on {sample.host}")
                     self.locations[target] = sample.host
+                    # With multi-mount protection, a failover can end long after its fault.
+                    if "-MDT" in target:
+                        self.report.excuses.append(Excuse(sample.started, sample.ended, hits_server=True))
 
     def finish(self) -> None:
         if not self.locations:
