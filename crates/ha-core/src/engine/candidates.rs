@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_api::ids::{HostId, Identity, ResourceId};
+use coordinatool_ha_api::ids::{HostId, Identity};
 use coordinatool_ha_model::config::{Config, Resource};
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 use coordinatool_ha_model::state::Record;
@@ -140,28 +140,18 @@ impl Engine {
     /// Call this at the start. Nobody has confirmed that a target has left the configuration, and the cause can be a
     /// file that is missing from `ha.d`.
     pub(super) fn mark_dropped_targets(&mut self) {
-        let is_back = |name: &ResourceId, identity: &Identity| {
-            self.config.resources.contains_key(name)
-                || self.config.resources.values().any(|resource| resource.identity == *identity)
-        };
         let view = self.view();
-        let returned = view
-            .marks()
-            .filter(|mark| matches!(mark, Mark::DroppedTarget { name, identity } if is_back(name, identity)));
-        let mut records: Vec<_> = returned.map(|mark| mark.removal()).collect();
+        let is_back = |mark: &Mark| matches!(mark, Mark::DroppedTarget(name) if self.config.resources.contains_key(name));
+        let mut records: Vec<_> = view.marks().filter(is_back).map(|mark| mark.removal()).collect();
 
-        for (name, identity) in self.resources.unconfigured_targets() {
-            let mark = Mark::DroppedTarget { name: name.clone(), identity: identity.clone() };
-            if !view.has_mark(&mark) {
-                records.push(mark.addition());
-            }
-        }
+        let dropped = self.resources.unconfigured_targets().map(|name| Mark::DroppedTarget(name.clone()));
+        records.extend(dropped.filter(|mark| !view.has_mark(mark)).map(|mark| mark.addition()));
         records.into_iter().for_each(|record| self.state.record(record));
     }
 
     pub(super) fn accept_dropped_targets(&mut self) {
         let marks: Vec<_> =
-            self.view().marks().filter(|mark| matches!(mark, Mark::DroppedTarget { .. })).collect();
+            self.view().marks().filter(|mark| matches!(mark, Mark::DroppedTarget(_))).collect();
         marks.iter().for_each(|mark| self.state.record(mark.removal()));
     }
 

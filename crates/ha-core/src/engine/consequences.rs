@@ -24,7 +24,7 @@ impl View<'_> {
         }
 
         for mark in self.marks() {
-            if let Mark::DroppedTarget { name, .. } = mark
+            if let Mark::DroppedTarget(name) = mark
                 && !new.resources.contains_key(&name)
             {
                 consequences.push(format!("{name} has left the configuration earlier; its alert will end"));

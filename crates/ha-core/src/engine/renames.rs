@@ -13,6 +13,7 @@ use coordinatool_ha_model::state::record::GroupFlags;
 use coordinatool_ha_model::storage::StorageName;
 
 use super::machine::Engine;
+use super::view::marks::Mark;
 
 /// A resource of the former configuration about which an operator has made a decision.
 struct FormerResource {
@@ -29,9 +30,7 @@ impl Engine {
     pub(super) fn keep_decisions_about_renamed_resources(&mut self, old_config: Option<&Config>) {
         let mut former = old_config.map(|old_config| self.decisions_under(old_config)).unwrap_or_default();
         former.extend(self.decisions_about_unconfigured_names());
-        if let Some(old_config) = old_config {
-            self.keep_inherited_maintenances(old_config);
-        }
+        self.keep_marks_of_unmounted_resources();
 
         for old in former {
             let Some(new) = self.successor_of(&old).cloned() else { continue };
@@ -48,27 +47,15 @@ impl Engine {
         }
     }
 
-    /// A group that gets another device name or other hosts would no longer inherit the maintenance of a host. It gets
-    /// a maintenance of its own instead.
-    fn keep_inherited_maintenances(&mut self, old_config: &Config) {
-        for resource in old_config.resources.values() {
-            let until =
-                self.view().maintenance_since_unmount(&resource.identity, old_config.hosts_of(resource));
-            if until.is_none() {
-                continue;
-            }
+    fn keep_marks_of_unmounted_resources(&mut self) {
+        for mark in Vec::from_iter(self.view().marks()) {
+            let Mark::Unmounted { host, resource } = &mark else { continue };
+            let group = GroupId::from(resource.as_str());
+            let Some(old) = self.stored_resource(resource, group, GroupFlags::default()) else { continue };
+            let Some(new) = self.successor_of(&old).filter(|new| new.spec.id != *resource) else { continue };
 
-            let old = FormerResource {
-                spec: resource.spec.clone(),
-                hosts: old_config.hosts_of(resource).cloned().collect(),
-                group: resource.group.clone(),
-                flags: GroupFlags { maintenance_until: until, ..GroupFlags::default() },
-            };
-            let namesake = self.config.resources.get(&old.spec.id).map(AsRef::as_ref);
-            let Some(new) = self.successor_of(&old).or(namesake).cloned() else { continue };
-            if self.view().maintenance_since_unmount(&new.identity, self.config.hosts_of(&new)) < until {
-                self.apply_decisions(&old.flags, &new);
-            }
+            let renamed = Mark::Unmounted { host: host.clone(), resource: new.spec.id.clone() };
+            self.state.record(renamed.addition());
         }
     }
 
@@ -105,14 +92,21 @@ impl Engine {
             }
             let group = GroupId::from(name.as_str());
             let Some(flags) = self.decisions(&group, self.state.stopped.contains(&name)) else { continue };
-
-            let stored =
-                self.state.candidates.values().flatten().filter(|(_, stored)| stored.spec.id == name);
-            let Some((_, first)) = stored.clone().next() else { continue };
-            let hosts = stored.map(|(host, _)| host.clone()).collect();
-            former.push(FormerResource { spec: (*first.spec).clone(), hosts, group, flags });
+            former.extend(self.stored_resource(&name, group, flags));
         }
         former
+    }
+
+    fn stored_resource(
+        &self,
+        name: &ResourceId,
+        group: GroupId,
+        flags: GroupFlags,
+    ) -> Option<FormerResource> {
+        let stored = self.state.candidates.values().flatten().filter(|(_, stored)| stored.spec.id == *name);
+        let (_, first) = stored.clone().next()?;
+        let hosts = stored.map(|(host, _)| host.clone()).collect();
+        Some(FormerResource { spec: (*first.spec).clone(), hosts, group, flags })
     }
 
     fn decisions(&self, group: &GroupId, is_resource_stopped: bool) -> Option<GroupFlags> {

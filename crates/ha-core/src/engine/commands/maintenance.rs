@@ -1,6 +1,7 @@
 //! Maintenance mode: the manager does not act on a group, a host or the cluster for a set time, and then
 //! probes the affected groups again.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
@@ -117,7 +118,16 @@ impl View<'_> {
     fn groups_in_scope(&self, scope: &MaintenanceScope) -> Vec<GroupId> {
         match scope {
             MaintenanceScope::Cluster => self.config.groups.keys().cloned().collect(),
-            MaintenanceScope::Host(host) => self.groups.of_host(host).cloned().collect(),
+            MaintenanceScope::Host(host) => {
+                let inheriting = self.marks().filter_map(|mark| match mark {
+                    Mark::Unmounted { host: marked, resource } if marked == *host => {
+                        Some(self.config.resources.get(&resource)?.group.clone())
+                    }
+                    _ => None,
+                });
+                let groups: BTreeSet<_> = self.groups.of_host(host).cloned().chain(inheriting).collect();
+                groups.into_iter().collect()
+            }
             MaintenanceScope::Group(group) => vec![group.clone()],
         }
     }
@@ -155,21 +165,26 @@ impl Engine {
             return;
         }
 
-        let mark =
-            Mark::Unmounted { host: host.clone(), identity: self.resources[&definition].identity.clone() };
-        if view.group_of(definition).is_some_and(|group| !view.is_instance(&group)) && !view.has_mark(&mark) {
-            self.state.record(mark.addition());
-        }
+        // A reload can have given the resource another name while it was running.
+        let names = self.resources.same_resource(definition).map(|(_, one)| &one.spec.id);
+        let configured = names.filter_map(|name| self.config.resources.get(name));
+        let marks: Vec<_> = configured
+            .filter(|resource| !view.is_instance(&resource.group))
+            .map(|resource| Mark::Unmounted { host: host.clone(), resource: resource.spec.id.clone() })
+            .filter(|mark| !view.has_mark(mark))
+            .collect();
+        marks.iter().for_each(|mark| self.state.record(mark.addition()));
     }
 
     /// Ends the expired maintenance periods and probes the affected groups again.
     pub(in crate::engine) fn end_maintenance(&mut self, now: Now) {
         for scope in self.commands.ended_maintenances(now.mono) {
+            let groups = self.view().groups_in_scope(&scope);
             for record in self.view().maintenance_records(&scope, None) {
                 self.state.record(record);
             }
             self.record_event(now, EventKind::MaintenanceOver, &scope.to_string(), None, None);
-            for group in self.view().groups_in_scope(&scope) {
+            for group in groups {
                 self.reprobe_group(now, &group);
             }
         }

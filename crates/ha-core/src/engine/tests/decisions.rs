@@ -162,12 +162,28 @@ fn an_inherited_maintenance_survives_a_new_device_name_and_new_hosts() {
     let group = std::sync::Arc::make_mut(other_hosts.groups.get_mut("tank").unwrap());
     (group.home, group.failover) = ("h1".into(), Vec::new());
 
-    for new in [other_pool, other_hosts] {
-        let mut harness = after(config(TANK, &["tank"]), "tank", maintenance("h0", 60 * MINUTE));
-        harness.submit(Command::Reload { config: Box::new(new) }).unwrap();
-        harness.run(50 * MINUTE);
-        assert!(!has_started_a_pool(&harness), "{:?}", harness.log);
-        harness.run(10 * MINUTE);
-        assert!(has_started_a_pool(&harness), "{:?}", harness.log);
+    let renamed = config("{name: pool, kind: heartbeat/ZFS, parameters: {pool: tank}}", &["pool"]);
+
+    for new in [other_pool, other_hosts, renamed] {
+        for is_exported_first in [true, false] {
+            let mut harness = Harness::new(config(TANK, &["tank"]));
+            harness.until("the pool runs", |harness| harness.is_on("tank", "h0"));
+            harness.submit(maintenance("h0", 10 * MINUTE)).unwrap();
+            harness.log.clear();
+            for exports in [is_exported_first, !is_exported_first] {
+                if exports {
+                    harness.host("h0").active.clear();
+                } else {
+                    harness.submit(Command::Reload { config: Box::new(new.clone()) }).unwrap();
+                }
+                harness.run(MINUTE);
+            }
+
+            harness.submit(maintenance("h0", 60 * MINUTE)).unwrap();
+            harness.run(20 * MINUTE);
+            assert!(!has_started_a_pool(&harness), "{is_exported_first}: {:?}", harness.log);
+            harness.submit(maintenance("h0", Duration::ZERO)).unwrap();
+            harness.until("the pool runs again", has_started_a_pool);
+        }
     }
 }

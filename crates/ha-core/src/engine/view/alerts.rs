@@ -527,7 +527,7 @@ impl View<'_> {
 
         let is_reported = |name: &str| alerts.iter().any(|alert| alert.object == name);
         let dropped = self.marks().filter_map(|mark| match mark {
-            Mark::DroppedTarget { name, .. } => Some(name),
+            Mark::DroppedTarget(name) => Some(name),
             Mark::Unmounted { .. } => None,
         });
         let unmounted: Vec<_> = dropped.filter(|name| !is_reported(name.as_str())).collect();

@@ -1,6 +1,6 @@
 //! Which groups and hosts the manager may act on, according to its mode and to the decisions of operators.
 
-use coordinatool_ha_api::ids::{GroupId, HostId, Identity, ResourceId};
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::command::{Denial, DeniedKind};
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
@@ -106,23 +106,15 @@ impl View<'_> {
 
     /// Returns the end of the maintenance of a host on which a member of the group has stopped during that maintenance.
     /// The operator who has unmounted it may now be using it elsewhere.
+    /// That host need not be one of the group's any more.
     pub(crate) fn inherited_maintenance(&self, group: &Group) -> Option<i64> {
-        let members = group.members.iter().filter_map(|member| self.config.resources.get(member));
-        members.filter_map(|member| self.maintenance_since_unmount(&member.identity, group.hosts())).max()
-    }
-
-    /// Like [`Self::inherited_maintenance`], for one resource and these hosts.
-    pub(crate) fn maintenance_since_unmount<'h>(
-        &self,
-        identity: &Identity,
-        hosts: impl Iterator<Item = &'h HostId>,
-    ) -> Option<i64> {
-        let end_on = |host: &HostId| {
-            let until = self.state.hosts.get(host)?.maintenance_until?;
-            self.has_mark(&Mark::Unmounted { host: host.clone(), identity: identity.clone() })
-                .then_some(until)
+        let end_on = |(host, flags): (&HostId, &HostFlags)| {
+            let until = flags.maintenance_until?;
+            let mark_of =
+                |member: &ResourceId| Mark::Unmounted { host: host.clone(), resource: member.clone() };
+            group.members.iter().any(|member| self.has_mark(&mark_of(member))).then_some(until)
         };
-        hosts.filter_map(end_on).max()
+        self.state.hosts.iter().filter_map(end_on).max()
     }
 
     /// Returns the probes that must still show where the members of a group are, after `ctool ha manage` or

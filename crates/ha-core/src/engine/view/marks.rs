@@ -3,7 +3,7 @@
 //! `State` and `Record` are released types, and cannot grow. So each mark is stored among the stopped resources, under
 //! a name that starts with a tab. No resource has such a name, so an earlier version keeps the mark and ignores it.
 
-use coordinatool_ha_api::ids::{HostId, Identity, ResourceId};
+use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_ha_model::state::Record;
 
 use super::View;
@@ -14,27 +14,26 @@ const DROPPED_TARGET: &str = "dropped-target";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Mark {
     /// The resource has stopped running on a host during the maintenance of that host.
-    Unmounted { host: HostId, identity: Identity },
+    Unmounted { host: HostId, resource: ResourceId },
     /// A manager has started with a configuration that lacks this target, and nobody has confirmed the change.
-    DroppedTarget { name: ResourceId, identity: Identity },
+    DroppedTarget(ResourceId),
 }
 
 impl Mark {
     pub(crate) fn stored_name(&self) -> ResourceId {
         match self {
-            Self::Unmounted { host, identity } => format!("\t{UNMOUNTED}\t{host}\t{identity}").into(),
-            Self::DroppedTarget { name, identity } => {
-                format!("\t{DROPPED_TARGET}\t{name}\t{identity}").into()
-            }
+            Self::Unmounted { host, resource } => format!("\t{UNMOUNTED}\t{host}\t{resource}").into(),
+            Self::DroppedTarget(target) => format!("\t{DROPPED_TARGET}\t{target}").into(),
         }
     }
 
     fn parse(stored_name: &ResourceId) -> Option<Self> {
-        let (kind, fields) = stored_name.as_str().strip_prefix('\t')?.split_once('\t')?;
-        let (name, identity) = fields.split_once('\t')?;
-        match kind {
-            UNMOUNTED => Some(Self::Unmounted { host: name.into(), identity: identity.into() }),
-            DROPPED_TARGET => Some(Self::DroppedTarget { name: name.into(), identity: identity.into() }),
+        let fields: Vec<_> = stored_name.as_str().strip_prefix('\t')?.split('\t').collect();
+        match fields[..] {
+            [UNMOUNTED, host, resource] => {
+                Some(Self::Unmounted { host: host.into(), resource: resource.into() })
+            }
+            [DROPPED_TARGET, target] => Some(Self::DroppedTarget(target.into())),
             _ => None,
         }
     }
@@ -65,14 +64,8 @@ mod tests {
     #[test]
     fn stored_marks_stay_readable() {
         for (stored, mark) in [
-            (
-                "\tunmounted\th1\tzpool tank",
-                Mark::Unmounted { host: "h1".into(), identity: "zpool tank".into() },
-            ),
-            (
-                "\tdropped-target\tost0\ta\tb",
-                Mark::DroppedTarget { name: "ost0".into(), identity: "a\tb".into() },
-            ),
+            ("\tunmounted\th1\ttank", Mark::Unmounted { host: "h1".into(), resource: "tank".into() }),
+            ("\tdropped-target\tost0", Mark::DroppedTarget("ost0".into())),
         ] {
             assert_eq!(mark.stored_name().as_str(), stored);
             assert_eq!(Mark::parse(&stored.into()), Some(mark));

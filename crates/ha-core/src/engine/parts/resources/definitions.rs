@@ -100,13 +100,13 @@ impl Resources {
     }
 
     /// Returns the targets that may still be active, but that the configuration has under no name.
-    pub(crate) fn unconfigured_targets(&self) -> impl Iterator<Item = (&ResourceId, &Identity)> {
+    pub(crate) fn unconfigured_targets(&self) -> impl Iterator<Item = &ResourceId> {
         let targets = self.definitions.iter().filter(|(id, definition)| {
             storage::is_target(&definition.spec)
                 && !self.current.contains_key(&definition.spec.id)
                 && self.same_resource(**id).all(|(_, other)| !other.is_configured)
         });
-        targets.map(|(_, definition)| (&definition.spec.id, &definition.identity))
+        targets.map(|(_, definition)| &definition.spec.id)
     }
 
     /// Updates [`Self::removed_processes`].
