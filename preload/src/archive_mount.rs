@@ -3,8 +3,12 @@
 //! `lhsmtool_posix` would write its copies to the root disk, and report success. The mount then hides them, and
 //! restores return the versions before.
 
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+/// Ends a cycle of symbolic links.
+const MAX_COMPONENTS: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
 #[error("its archive is not mounted; run `mount {}`, or restart the copytool if the archive has moved", .0.display())]
@@ -23,12 +27,13 @@ impl ArchiveMount {
         let given = std::path::absolute(root).ok()?;
         let root = given.canonicalize().unwrap_or_else(|_| given.clone());
 
-        // An entry can be a link. Resolving one that is not on the way to the archive could hang on another file system.
-        let resolve = |point: PathBuf| {
-            if given.starts_with(&point) { point.canonicalize().unwrap_or(point) } else { point }
+        let mounted = mounted();
+        let listed = mount_points(&fs::read("/etc/fstab").unwrap_or_default());
+        let is_elsewhere = |point: &Path| {
+            mounted.iter().any(|one| one == point) && !root.starts_with(point) && !given.starts_with(point)
         };
-        let listed = mount_points(&fs::read("/etc/fstab").unwrap_or_default()).into_iter().map(resolve);
-        let point = innermost_above(&root, listed.chain(mounted()))?;
+        let resolved = listed.iter().filter_map(|point| follow_links(point, is_elsewhere));
+        let point = innermost_above(&root, resolved.chain(mounted.clone()))?;
         Some(Self { root, point })
     }
 
@@ -44,6 +49,31 @@ impl ArchiveMount {
         }
         Err(NotMounted(self.point.clone()))
     }
+}
+
+/// Like `canonicalize`, but gives up before it touches a path that `is_elsewhere`: another file system could hang.
+fn follow_links(path: &Path, is_elsewhere: impl Fn(&Path) -> bool) -> Option<PathBuf> {
+    let components = |path: &Path| path.iter().rev().map(OsString::from).collect::<Vec<_>>();
+    let mut remaining = components(path);
+    let mut resolved = PathBuf::new();
+
+    for _ in 0..MAX_COMPONENTS {
+        let Some(name) = remaining.pop() else { return Some(resolved) };
+        if name == ".." {
+            resolved.pop();
+            continue;
+        }
+
+        resolved.push(name);
+        if is_elsewhere(&resolved) {
+            return None;
+        }
+        if let Ok(target) = fs::read_link(&resolved) {
+            resolved.pop();
+            remaining.extend(components(&target));
+        }
+    }
+    None
 }
 
 fn innermost_above(directory: &Path, points: impl IntoIterator<Item = PathBuf>) -> Option<PathBuf> {
@@ -82,6 +112,20 @@ mod tests {
             let found = innermost_above(Path::new(directory), mount_points(fstab));
             assert_eq!(found, Some(expected.into()), "{directory}");
         }
+    }
+
+    #[test]
+    fn the_links_of_an_entry_are_followed_outside_other_mounts() {
+        let directory = tempfile::tempdir().unwrap();
+        let top = directory.path().canonicalize().unwrap();
+        for (link, target) in [("absolute", top.join("real")), ("relative", "./sub/../absolute".into())] {
+            std::os::unix::fs::symlink(target, top.join(link)).unwrap();
+        }
+        std::os::unix::fs::symlink("cycle", top.join("cycle")).unwrap();
+
+        assert_eq!(follow_links(&top.join("relative/1"), |_| false), Some(top.join("real/1")));
+        assert_eq!(follow_links(&top.join("relative/1"), |path| path == top.join("real")), None);
+        assert_eq!(follow_links(&top.join("cycle"), |_| false), None);
     }
 
     #[test]
