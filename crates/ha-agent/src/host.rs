@@ -35,7 +35,7 @@ pub(crate) fn system_uuid() -> Option<String> {
 /// queued or active (`manager_state` in systemd's `src/core/manager.c`), which includes the time when it
 /// stops this agent.
 pub(crate) async fn is_shutting_down() -> bool {
-    const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(2);
+    const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(30);
     let state =
         program::output(program::command("systemctl").arg("is-system-running"), SYSTEMCTL_TIMEOUT).await;
     state

@@ -81,6 +81,8 @@ impl Shell {
         mut results: UnboundedReceiver<Event>,
         stop: impl Future<Output = &'static str>,
     ) {
+        // Heartbeats continue while systemd answers, which is slow on a busy machine.
+        let stop = async { (stop.await, super::host::is_shutting_down().await) };
         tokio::pin!(stop);
         let mut is_machine_shutting_down = false;
 
@@ -90,9 +92,9 @@ impl Shell {
             // In order of priority. Timers come before messages, so that heartbeats are not delayed.
             tokio::select! {
                 biased;
-                signal = &mut stop, if !is_machine_shutting_down => {
+                (signal, is_shutdown) = &mut stop, if !is_machine_shutting_down => {
                     // A restart of the agent alone must not disturb the resources.
-                    if !super::host::is_shutting_down().await {
+                    if !is_shutdown {
                         tracing::info!("received {signal}, exiting; resources and operations keep running");
                         return;
                     }

@@ -203,6 +203,15 @@ fn a_manual_start_interferes_with_a_move() {
     assert_eq!(cluster.fenced(), NO_HOSTS);
 }
 
+#[test]
+fn a_server_is_rebooted_while_its_systemd_is_slow() {
+    let mut cluster = at_home();
+    std::fs::write(cluster.directory().join("h1.system-delay"), "4").unwrap();
+    cluster.shut_down("h1");
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
+}
+
 /// On `reboot`, the host's resources are stopped in order and started elsewhere, without fencing.
 #[test]
 fn a_server_is_rebooted() {
