@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::file::Amount;
-use crate::time::Uptime;
+use crate::time::{Timestamp, Uptime};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -50,8 +50,9 @@ pub struct PurgeState {
 #[serde(rename_all = "snake_case")]
 pub enum Emptying {
     Running,
-    /// The work does not continue by itself, because the rule may have taken over other files since.
-    Interrupted,
+    /// The work does not continue by itself, because the rule may have taken over other files since. This state ends
+    /// when the files from before that time have left the quarantine.
+    InterruptedAt(Timestamp),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]

@@ -432,6 +432,8 @@ fn an_emptying_that_a_restart_has_interrupted_raises_an_alert() {
     bed.lustre().client().command(&Control::StartMdt { index: 0 }, &[]).unwrap();
     engine.spawn();
     bed.wait("the alert is raised", || engine.has_alert("quarantine_not_emptied"));
+    engine.run(RULE);
+    assert!(engine.has_alert("quarantine_not_emptied"));
 
     assert!(engine.ctool(&["policy", "empty-quarantine", "--yes", RULE]).status.success());
     bed.wait("the alert ends", || !engine.has_alert("quarantine_not_emptied") && batches(&bed) == 0);

@@ -397,10 +397,10 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
             text,
             Some(SuggestedAction::ShowPolicyStatus),
         ));
-    } else if purge.emptying == Some(Emptying::Interrupted) {
+    } else if purge.quarantined.files > 0 && matches!(purge.emptying, Some(Emptying::InterruptedAt(_))) {
         let text = format!(
             "rule {name} was interrupted while it emptied its quarantine, which still has {}; repeat `ctool policy \
-             empty-quarantine {name}`, or keep the files with `ctool policy run {name}`",
+             empty-quarantine {name}`, or wait until their quarantine ends",
             count(purge.quarantined.files, "file")
         );
         alerts.push(AlertKind::QuarantineNotEmptied.warning(name, text, None));

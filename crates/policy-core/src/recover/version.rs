@@ -1,6 +1,6 @@
 //! Chooses the copy with which a file comes back.
 
-use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_RELEASED};
 
 use crate::Fid;
 use crate::file::{Attributes, Hsm, ORIGIN};
@@ -100,6 +100,12 @@ fn choose_by_fid(
     let Some(copy) = latest else { return Ok(None) };
     if is_newer(copy.stored, file) && !is_suspect(copy.stored, file) {
         return Ok(Some(newer_unless_equal(copy, file)));
+    }
+
+    // An empty file may be a placeholder whose own copy has already left the trash.
+    if preference == Preference::Latest && file.hsm.has(HS_RELEASED) && file.size == 0 && copy.stored.size > 0
+    {
+        return Ok(Some((copy, Age::Unknown)));
     }
 
     // If the file's own copy was removed, an older copy under its FID belongs to an earlier file with the

@@ -269,11 +269,15 @@ impl Runner {
         };
 
         let is_emptying = matches!(&self.phase, Phase::Purging(run) if run.kind() == RunKind::Emptying);
-        if self.state.emptying_requests > stored_state.emptying_requests && !is_emptying {
+        if self.state.emptying_requests > stored_state.emptying_requests
+            && !is_emptying
+            && let Some(purge) = &mut self.state.purge
+        {
             tracing::warn!(
                 rule = rule.name,
                 "the quarantine was not emptied, because the rule is blocked or not active; see `ctool policy status`"
             );
+            purge.emptying = Some(Emptying::InterruptedAt(now.into()));
         }
 
         let step = match progress {
@@ -556,9 +560,6 @@ impl Runner {
         transaction: &mut Transaction,
     ) -> Result<Progress> {
         self.state.unfreed.clear();
-        if let Some(purge) = &mut self.state.purge {
-            purge.emptying = None;
-        }
         let kind = if mode == Mode::DryRun { RunKind::Dry } else { RunKind::Requested };
         let progress = self.start_run(context, kind, RunLimits::Whole, now, transaction)?;
 
@@ -650,14 +651,11 @@ impl Runner {
     /// Does nothing if no run is in progress.
     fn end_run(&mut self, rule: &Rule, end: RunEnd, now: Timestamp) {
         self.phase = Phase::Idle;
-        if let Some(purge) = &mut self.state.purge {
+        if let Some(purge) = &mut self.state.purge
+            && purge.emptying == Some(Emptying::Running)
+        {
             let is_cut_short = matches!(end, RunEnd::Interrupted | RunEnd::Stopped | RunEnd::ClockJump);
-            purge.emptying = match purge.emptying {
-                _ if purge.quarantined.files == 0 => None,
-                Some(Emptying::Running) if is_cut_short => Some(Emptying::Interrupted),
-                Some(Emptying::Running) | None => None,
-                Some(Emptying::Interrupted) => Some(Emptying::Interrupted),
-            };
+            purge.emptying = if is_cut_short { Some(Emptying::InterruptedAt(now)) } else { None };
         }
 
         let Some(mut report) = self.state.current.take() else { return };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use coordinatool_policy_api::file::Amount;
-use coordinatool_policy_api::purge::QuarantineProblem;
+use coordinatool_policy_api::purge::{Emptying, QuarantineProblem};
 
 use super::goal::Goal;
 use super::survivors::{self, FileOutcome, files_with, unreturned_files};
@@ -104,6 +104,12 @@ pub(super) fn list_batches(run: &mut PurgeContext<'_, '_>) -> Result<Vec<Quarant
             let seen = first_seen.get(&batch.serial).copied().unwrap_or(now);
             run.bookkeeping.interrupted_batches.insert(batch.serial, seen);
         }
+    }
+
+    if let Some(Emptying::InterruptedAt(time)) = run.state.emptying
+        && !batches.iter().any(|batch| batch.state == BatchState::Quarantined && batch.created() <= time)
+    {
+        run.state.emptying = None;
     }
 
     run.bookkeeping.last_sweep = Some(run.context.decider.now);
