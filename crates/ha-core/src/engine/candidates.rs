@@ -141,8 +141,8 @@ impl Engine {
     /// file that is missing from `ha.d`.
     pub(super) fn mark_dropped_targets(&mut self) {
         let view = self.view();
-        let is_back = |mark: &Mark| matches!(mark, Mark::DroppedTarget(name) if self.config.resources.contains_key(name));
-        let mut records: Vec<_> = view.marks().filter(is_back).map(|mark| mark.removal()).collect();
+        let returned = view.dropped_targets().filter(|name| self.config.resources.contains_key(name));
+        let mut records: Vec<_> = returned.map(|name| Mark::DroppedTarget(name).removal()).collect();
 
         let dropped = self.resources.unconfigured_targets().map(|name| Mark::DroppedTarget(name.clone()));
         records.extend(dropped.filter(|mark| !view.has_mark(mark)).map(|mark| mark.addition()));
@@ -150,9 +150,9 @@ impl Engine {
     }
 
     pub(super) fn accept_dropped_targets(&mut self) {
-        let marks: Vec<_> =
-            self.view().marks().filter(|mark| matches!(mark, Mark::DroppedTarget(_))).collect();
-        marks.iter().for_each(|mark| self.state.record(mark.removal()));
+        for target in Vec::from_iter(self.view().dropped_targets()) {
+            self.state.record(Mark::DroppedTarget(target).removal());
+        }
     }
 
     /// Adds a host as a candidate for the resources that its agent reports as started. Another manager may

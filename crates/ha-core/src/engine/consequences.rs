@@ -12,7 +12,6 @@ use coordinatool_ha_model::state::State;
 use super::event::{LostState, Start};
 use super::machine::Engine;
 use super::view::View;
-use super::view::marks::Mark;
 
 impl View<'_> {
     /// Describes for the operator what a reload with `new` would do. Changes nothing.
@@ -23,12 +22,8 @@ impl View<'_> {
                 .push("the changed etcd settings take effect on each manager when it restarts".to_owned());
         }
 
-        for mark in self.marks() {
-            if let Mark::DroppedTarget(name) = mark
-                && !new.resources.contains_key(&name)
-            {
-                consequences.push(format!("{name} has left the configuration earlier; its alert will end"));
-            }
+        for name in self.dropped_targets().filter(|name| !new.resources.contains_key(name)) {
+            consequences.push(format!("{name} has left the configuration earlier; its alert will end"));
         }
 
         let scratch = self.scratch_engine_with(now, new);

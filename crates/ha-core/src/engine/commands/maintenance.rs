@@ -93,9 +93,8 @@ impl View<'_> {
         if let MaintenanceScope::Host(host) = scope
             && (until.is_none() || self.host_flags(host).maintenance_until.is_none())
         {
-            let marks = self
-                .marks()
-                .filter(|mark| matches!(mark, Mark::Unmounted { host: marked, .. } if marked == host));
+            let marks =
+                self.unmounted_on(host).map(|resource| Mark::Unmounted { host: host.clone(), resource });
             records.extend(marks.map(|mark| mark.removal()));
         }
         records
@@ -119,12 +118,8 @@ impl View<'_> {
         match scope {
             MaintenanceScope::Cluster => self.config.groups.keys().cloned().collect(),
             MaintenanceScope::Host(host) => {
-                let inheriting = self.marks().filter_map(|mark| match mark {
-                    Mark::Unmounted { host: marked, resource } if marked == *host => {
-                        Some(self.config.resources.get(&resource)?.group.clone())
-                    }
-                    _ => None,
-                });
+                let unmounted = self.unmounted_on(host).filter_map(|name| self.config.resources.get(&name));
+                let inheriting = unmounted.map(|resource| resource.group.clone());
                 let groups: BTreeSet<_> = self.groups.of_host(host).cloned().chain(inheriting).collect();
                 groups.into_iter().collect()
             }

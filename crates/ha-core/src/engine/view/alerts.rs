@@ -17,7 +17,6 @@ use coordinatool_ha_model::state::device_distrust;
 use coordinatool_ha_model::storage;
 
 use super::View;
-use super::marks::Mark;
 use crate::engine::event::LostState;
 use crate::engine::parts::commands::InterruptedMove;
 use crate::engine::parts::groups::GroupEntry;
@@ -526,11 +525,7 @@ impl View<'_> {
         }
 
         let is_reported = |name: &str| alerts.iter().any(|alert| alert.object == name);
-        let dropped = self.marks().filter_map(|mark| match mark {
-            Mark::DroppedTarget(name) => Some(name),
-            Mark::Unmounted { .. } => None,
-        });
-        let unmounted: Vec<_> = dropped.filter(|name| !is_reported(name.as_str())).collect();
+        let unmounted: Vec<_> = self.dropped_targets().filter(|name| !is_reported(name.as_str())).collect();
         if let Some(first) = unmounted.first()
             && self.may_act()
         {

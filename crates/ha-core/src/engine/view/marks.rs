@@ -52,6 +52,22 @@ impl View<'_> {
         self.state.stopped.iter().filter_map(Mark::parse)
     }
 
+    /// Returns the resources that have [`Mark::Unmounted`] for a host.
+    pub(crate) fn unmounted_on(&self, host: &HostId) -> impl Iterator<Item = ResourceId> {
+        self.marks().filter_map(move |mark| match mark {
+            Mark::Unmounted { host: marked, resource } if marked == *host => Some(resource),
+            Mark::Unmounted { .. } | Mark::DroppedTarget(_) => None,
+        })
+    }
+
+    /// Returns the targets that have [`Mark::DroppedTarget`].
+    pub(crate) fn dropped_targets(&self) -> impl Iterator<Item = ResourceId> {
+        self.marks().filter_map(|mark| match mark {
+            Mark::DroppedTarget(target) => Some(target),
+            Mark::Unmounted { .. } => None,
+        })
+    }
+
     pub(crate) fn has_mark(&self, mark: &Mark) -> bool {
         self.state.stopped.contains(&mark.stored_name())
     }

@@ -291,11 +291,13 @@ fn path_of_deleted_directory(mut directory: Fid, run: &PurgeContext<'_, '_>) -> 
     // Records from different times can form a cycle.
     let mut seen = BTreeSet::new();
     while seen.insert(directory) {
-        // The directory still has a row if the index has not learned of its deletion.
-        let (parent, name) = match (index.deleted_file(directory)?, index.row(directory)?) {
-            (Some(Deleted { parent, path: Some(path), .. }), _) => (parent, paths::split(&path).1.to_vec()),
-            (_, Some(row)) => (row.entry.parent, row.entry.name),
-            _ => break,
+        let (parent, name) = match index.deleted_file(directory)? {
+            Some(Deleted { parent, path: Some(path), .. }) => (parent, paths::split(&path).1.to_vec()),
+            // The directory still has a row if the index has not learned of its deletion.
+            _ => {
+                let Some(row) = index.row(directory)? else { break };
+                (row.entry.parent, row.entry.name)
+            }
         };
         names.push(name);
 
