@@ -70,6 +70,7 @@ impl Timer {
             Self::Coordinator(CoordinatorTimer::Holds) => 19,
             Self::Movers(MoverTimer::Silence(_)) => 20,
             Self::Dispatch(DispatchTimer::Recalls) => 21,
+            Self::Mdt(MdtTimer::DeletedFiles) => 22,
         }
     }
 }
@@ -186,6 +187,7 @@ mod tests {
                 MdtTimer::KeepAlive,
                 MdtTimer::Investigation,
                 MdtTimer::Retry,
+                MdtTimer::DeletedFiles,
             ],
             Timer::Mdt,
         );

@@ -5,6 +5,7 @@
 //! returns a [`Decision`].
 
 mod bound_restores;
+mod deleted_files;
 mod dispatch_checks;
 mod dispatch_rules;
 mod failed_request;
@@ -141,6 +142,8 @@ pub(super) enum MdtTimer {
     Investigation,
     /// Failed requests are resubmitted.
     Retry,
+    /// The files of failed requests are checked for their deletion.
+    DeletedFiles,
 }
 
 impl Mdt {
@@ -245,6 +248,7 @@ impl Mdt {
             MdtTimer::KeepAlive => self.keepalive_step(cx, is_mover_alive, awaits_recall, effects),
             MdtTimer::Investigation => self.send_investigation_queries(cx, effects),
             MdtTimer::Retry => self.resubmit_due_failures(cx, effects),
+            MdtTimer::DeletedFiles => self.check_for_deleted_files(cx, effects),
         }
         None
     }
@@ -263,7 +267,9 @@ impl Mdt {
                 self.keepalive_answered(cx, MdtReply { key, number, value: errno }, effects)
             }
             LustreAnswer::State { key, number, state } => {
-                self.file_state_answered(cx, MdtReply { key, number, value: state }, effects)
+                let reply = MdtReply { key, number, value: state };
+                self.deletion_check_answered(reply, effects);
+                self.file_state_answered(cx, reply, effects)
             }
             // The action that the MDT's persistent log has for the file.
             LustreAnswer::Logged { key, number, logged } => {

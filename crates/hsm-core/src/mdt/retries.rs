@@ -1,8 +1,8 @@
 //! Keeps failed requests, and retries them automatically or at an operator's command.
 //!
 //! When a mover reports an error with `done`, the request has ended at the MDT too. A retry therefore submits
-//! a new request. A failure is kept until the same action succeeds for the file or is cancelled, or until an
-//! operator forgets the failure. If the list is full, the oldest entry is dropped.
+//! a new request. A failure is kept until the same action succeeds for the file or is cancelled, until the
+//! file is deleted, or until an operator forgets the failure. If the list is full, the oldest entry is dropped.
 //!
 //! The *target* of a request is its file, action and archive id. The list has one entry per target.
 
@@ -16,6 +16,7 @@ use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT, TRANSIENT_ERRNOS};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
 use super::MdtTimer;
+use super::deleted_files::DeletionChecks;
 use super::failed_request::{Failure, RetryStage};
 use super::queries::{MdtReply, OpenQueries};
 use super::superseded::{ANY_ARCHIVE, has_newer_archive, has_newer_remove};
@@ -97,6 +98,7 @@ pub(crate) struct Failures {
     resubmissions: OpenQueries<RequestKey, Target>,
     /// Restores that found no copy and whose files are being checked.
     pub release_queries: OpenQueries<RequestKey, Target>,
+    pub(super) deletion_checks: DeletionChecks,
 }
 
 impl Failures {
@@ -117,6 +119,7 @@ impl Failures {
         self.expendable.remove(&failure.order);
         self.due.clear(target);
         self.resubmissions.retain(|other| other != target);
+        self.deletion_checks.queries.withdraw(&failure.item.key());
         Some(failure)
     }
 
@@ -388,6 +391,7 @@ impl Mdt {
         let has_room = self.failed.resubmissions.len() < MAX_RESUBMISSIONS_IN_PROGRESS;
         let due = if has_room { self.failed.due.next() } else { None };
         self.timers.arm(MdtTimer::Retry, due.map(|due| due.max(cx.now.mono)));
+        self.schedule_deletion_check(cx);
     }
 
     /// Resubmits the failed requests that are due.

@@ -1,6 +1,7 @@
 //! Failed requests: their attempts, their retries, and the list that keeps them.
 
 use super::super::Attributes;
+use super::mdt::asking;
 use super::*;
 
 fn retrying(limit: u32) -> HsmConfig {
@@ -130,6 +131,44 @@ fn success_cancel_and_file_deletion_clear_a_failure() {
 }
 
 /// Failures are tracked separately for each action and archive id.
+/// Lets one round of checks pass, answers each query with `errno`, and returns the number of queries.
+pub(super) fn answer_deletion_checks(s: &mut Session, errno: i32) -> usize {
+    let queries: Vec<_> =
+        calls(&s.pass(120)).filter(|call| matches!(call, LustreCall::State { .. })).cloned().collect();
+    for query in &queries {
+        s.mdt_reply(query.answer(errno));
+    }
+    queries.len()
+}
+
+#[test]
+fn a_failure_is_forgotten_when_its_file_is_deleted() {
+    const ENOENT: i32 = 2;
+    const ESTALE: i32 = 116;
+    // Columns: the mover's errno, the errno of the query for the file, and the failures that remain.
+    for (failed_with, queried, kept) in [(EIO, ENOENT, 0), (EIO, EIO, 1), (ESTALE, ENOENT, 0)] {
+        let mut s = Session::with_mover(asking());
+        fail(&mut s, archive(1, ""), failed_with);
+        let mut restarted = Session::with_records(asking(), records(&s));
+
+        for session in [&mut s, &mut restarted] {
+            answer_deletion_checks(session, queried);
+            assert_eq!(session.core.dead_letters().len(), kept, "{failed_with} {queried}");
+        }
+        assert_eq!(notes(&s).len(), kept);
+    }
+}
+
+#[test]
+fn the_files_of_many_failures_are_checked_in_turn() {
+    let mut s = Session::with_mover(asking());
+    for cookie in 1..=300 {
+        fail(&mut s, archive(cookie, ""), 16);
+    }
+    assert_eq!([EIO, 2, 2, 2].map(|errno| answer_deletion_checks(&mut s, errno)), [256, 44, 256, 0]);
+    assert!(s.core.dead_letters().is_empty());
+}
+
 #[test]
 fn each_action_has_attempts_of_its_own() {
     let mut s = Session::with_mover(retrying(0));

@@ -241,4 +241,8 @@ fn a_success_under_a_taken_cookie_is_kept_as_a_failure() {
 
     let failures: Vec<_> = s.core.dead_letters().iter().map(|one| (one.key.fid, one.errno)).collect();
     assert_eq!(failures, [(fid(1), libc::ESTALE)]);
+
+    // The other file may have this one's data, also after this one is deleted.
+    super::failures::answer_deletion_checks(&mut s, libc::ENOENT);
+    assert_eq!(s.core.dead_letters().len(), 1);
 }
