@@ -26,7 +26,14 @@ def wait_until_healthy(hosts: Hosts, report: Report) -> None:
         return f"`ctool status --nagios` has not stayed OK; it ends with {result}"
 
     started = report.now()
-    hosts.wait(Check.HEALTH, find_obstacle)
+    try:
+        hosts.wait(Check.HEALTH, find_obstacle)
+    except Violation:
+        # The recovery at the end destroys this evidence.
+        commands = ["ctool status", "ctool request failed"]
+        outputs = [f"# {command}\n{hosts.attempt(manager, command).output}" for command in commands]
+        (hosts.options.output / f"unhealthy-{report.now():.0f}.txt").write_text("\n".join(outputs))
+        raise
     report.observation(f"the site is healthy after {report.now() - started:.0f} s")
 
 
