@@ -1,7 +1,7 @@
 //! Runs sequences of events that few seeds produce. The checker judges them like any other run.
 
 use coordinatool_policy_core::file::{Attributes, FileType, Link};
-use coordinatool_policy_core::ports::{Error, Result};
+use coordinatool_policy_core::ports::{Error, Result, Transaction};
 use coordinatool_policy_core::purge::batch::BatchState;
 use coordinatool_policy_core::{Fid, Step};
 
@@ -211,6 +211,45 @@ fn a_file_that_is_undeleted_after_a_crash_gets_a_new_notice() {
 
     world.before_calls(|_, _, _| Ok(()));
     world.wait_minutes(6);
+    assert!(world.site().namespace.inodes[&fid].has_link());
+    world.settle().unwrap();
+}
+
+#[test]
+fn a_file_that_an_interrupted_batch_has_caught_gets_a_new_notice_after_its_undelete() {
+    let world = World::scripted(QUIET_SITE, &[RULE]);
+    let fid = world.site().add_file();
+    let notice_of = move |site: &Site| site.active_store().database.notices(&[fid]).remove(0);
+    world.wait_until(|site| notice_of(site).is_some_and(|notice| notice.publication.is_some()));
+    let notice = notice_of(&world.site());
+
+    world.before_calls(move |site, _, call| {
+        // The engine crashes when the file has both names.
+        if site.namespace.inodes[&fid].names.len() == 2 && site.claimant.number == 1 {
+            site.processes.clear();
+            return Err(Error::Index("the process has died".to_owned()));
+        }
+
+        // When the next engine finishes the batch, the file is listed again, and its user has just deleted it.
+        if call == "unprotect" && site.namespace.inodes[&fid].has_link() {
+            let put_notices = notice.iter().cloned().collect();
+            site.stores[0].database.apply(Transaction { put_notices, ..Transaction::default() });
+            site.remove_name(fid, &Name::OfUser(Link { parent: ROOT, name: "file".into() }), false);
+        }
+        Ok(())
+    });
+    while !world.site().has_quarantined_batch() {
+        assert!(world.site().now_ms < 480 * MINUTE_MS, "the batch is never finished");
+        world.site().advance_time(10_000);
+        for worker in world.living_workers() {
+            worker.step(&world);
+        }
+    }
+    let record = world.site().active_store().database.deleted[&fid].clone();
+    world.before_calls(|_, _, _| Ok(()));
+    world.undelete(&record, b"file");
+
+    world.work(|_| true);
     assert!(world.site().namespace.inodes[&fid].has_link());
     world.settle().unwrap();
 }

@@ -8,7 +8,7 @@ use crate::purge::batch::{Name, PurgedFile};
 
 /// Makes sure that undelete finds these files, even after a crash. For a batch of this run (`is_own`), the
 /// indexer turns the rows into records. The files of another batch may have no rows, if the index was lost.
-pub(super) fn store(files: &[&PurgedFile], is_own: bool, run: &PurgeContext<'_, '_>) -> Result<()> {
+pub(super) fn store(files: &[&PurgedFile], is_own: bool, run: &mut PurgeContext<'_, '_>) -> Result<()> {
     // The changelog already has the removals, and reading a file again costs several requests.
     if files.is_empty() || (is_own && !run.setup.is_scan_only) {
         return Ok(());
@@ -37,6 +37,14 @@ pub(super) fn store(files: &[&PurgedFile], is_own: bool, run: &PurgeContext<'_, 
                 let copy = CopyState::HardLinkOf(file.fid);
                 transaction.add_deleted.push(Deleted { fid, copy, ..record_of(file, name, &template) });
             }
+        }
+    }
+
+    // The files of an interrupted batch can have been listed again. An undelete must not revive that notice.
+    if !is_own {
+        for notice in run.notices(&fids)?.into_iter().flatten() {
+            run.drop_notice(&notice);
+            transaction.drop_notices.push((notice.rule, notice.fid));
         }
     }
 
