@@ -10,7 +10,7 @@ use coordinatool_ha_model::config::{Config, Resource};
 use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::GroupFlags;
-use coordinatool_ha_model::storage::StorageName;
+use coordinatool_ha_model::storage::{StorageName, mountpoint};
 
 use super::machine::Engine;
 use super::view::marks::Mark;
@@ -120,17 +120,25 @@ impl Engine {
     fn successor_of(&self, old: &FormerResource) -> Option<&Resource> {
         let identity = Resource::identify(&old.spec);
         let storage = StorageName::of(&old.spec);
-        let is_successor = |new: &&Resource| {
-            let has_same_storage = storage.is_some()
+        let has_same_storage = |new: &Resource| {
+            let has_same_name = storage.is_some()
                 && Resource::is_same_use(&old.spec, &new.spec)
                 && StorageName::of(&new.spec) == storage;
-            (new.identity == identity || has_same_storage)
-                && self.config.hosts_of(new).any(|host| old.hosts.contains(host))
+            new.identity == identity || has_same_name
         };
+
+        // If the device has got another name too, only the mount point is left. After a stop, that is more likely
+        // to be reused by a new target, which must start.
+        let point = if old.flags.stopped { None } else { mountpoint(&old.spec) };
+        let has_same_point = |new: &Resource| point.is_some() && mountpoint(&new.spec) == point;
 
         // Trying the old name first keeps a reload of a stopped site from taking quadratic time.
         let namesake = self.config.resources.get(&old.spec.id).into_iter();
-        namesake.chain(self.config.resources.values()).map(AsRef::as_ref).find(is_successor)
+        let all = namesake.chain(self.config.resources.values()).map(AsRef::as_ref);
+        let mut on_old_hosts =
+            all.filter(|new| self.config.hosts_of(new).any(|host| old.hosts.contains(host)));
+        let by_storage = on_old_hosts.clone().find(|new| has_same_storage(new));
+        by_storage.or_else(|| on_old_hosts.find(|new| has_same_point(new)))
     }
 
     /// Adds decisions to those that already apply to a resource.

@@ -82,6 +82,9 @@ impl View<'_> {
             Ok(MaintenanceScope::Group(group.id.clone()))
         } else if let Some(host) = self.config.hosts.get(name) {
             Ok(MaintenanceScope::Host(host.id.clone()))
+        } else if self.host_flags(&name.into()).maintenance_until.is_some() {
+            // The maintenance of a host that has left the configuration still covers what was unmounted there.
+            Ok(MaintenanceScope::Host(name.into()))
         } else {
             not_found(format!("No group or host is named '{name}'."))
         }

@@ -156,6 +156,47 @@ fn the_maintenances_of_a_group_and_of_its_former_host_are_independent() {
 }
 
 #[test]
+fn the_maintenance_of_a_removed_host_can_be_ended() {
+    let mut harness = Harness::new(config(TANK, &["tank"]));
+    harness.until("the pool runs", |harness| harness.is_on("tank", "h0"));
+    harness.submit(maintenance("h0", 600 * MINUTE)).unwrap();
+    harness.host("h0").active.clear();
+    harness.run(MINUTE);
+
+    let mut without_h0 = config(TANK, &["tank"]);
+    let group = std::sync::Arc::make_mut(without_h0.groups.get_mut("tank").unwrap());
+    (group.home, group.failover) = ("h1".into(), Vec::new());
+    without_h0.hosts.remove("h0");
+    harness.submit(Command::Reload { config: Box::new(without_h0) }).unwrap();
+    harness.run(MINUTE);
+    assert!(!harness.is_on("tank", "h1"));
+
+    harness.submit(maintenance("h0", Duration::ZERO)).unwrap();
+    harness.run(MINUTE);
+    assert!(harness.is_on("tank", "h1"), "{:?}", harness.log);
+}
+
+#[test]
+fn a_maintenance_follows_the_mount_point_if_both_names_change() {
+    let target = |name: &str, device: &str, point: &str| {
+        let parameters = format!("{{target: {device}, mountpoint: {point}}}");
+        config(&format!("{{name: {name}, kind: lustre/Lustre, parameters: {parameters}}}"), &[name])
+    };
+    for (point, is_covered) in [("/mnt/t", true), ("/mnt/other", false)] {
+        let mut harness = Harness::new(target("t", "/dev/sdb", "/mnt/t"));
+        harness.until("the target runs", |harness| harness.is_on("t", "h0"));
+        harness.submit(maintenance("t", 60 * MINUTE)).unwrap();
+        harness.host("h0").active.clear();
+        harness.run(MINUTE);
+
+        let config = Box::new(target("mgs", "/dev/disk/by-id/a", point));
+        harness.submit(Command::Reload { config }).unwrap();
+        harness.run(10 * MINUTE);
+        assert_eq!(harness.is_on("mgs", "h0"), !is_covered, "{point}: {:?}", harness.log);
+    }
+}
+
+#[test]
 fn an_inherited_maintenance_survives_a_new_device_name_and_new_hosts() {
     let other_pool = config("{name: tank, kind: heartbeat/ZFS, parameters: {pool: other}}", &["tank"]);
     let mut other_hosts = config(TANK, &["tank"]);
