@@ -181,10 +181,9 @@ impl Creator<'_> {
 
         // An empty file needs no copy, and must not get the data of an earlier version. So use a copy for it
         // only if the copy is known to be of the same or a newer version, or may be that of a rebind.
-        let may_be_placeholder = file.hsm.has(HS_RELEASED);
         let chosen = chosen.filter(|(_, age)| match age {
             Age::Same | Age::Newer => true,
-            Age::Unknown => file.size > 0 || may_be_placeholder,
+            Age::Unknown => file.size > 0 || version::may_be_empty_placeholder(file),
             Age::Older => file.size > 0,
         });
         let (attributes, copy) = match chosen {

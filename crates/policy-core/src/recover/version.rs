@@ -1,6 +1,6 @@
 //! Chooses the copy with which a file comes back.
 
-use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_RELEASED};
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
 use crate::Fid;
 use crate::file::{Attributes, Hsm, ORIGIN};
@@ -102,9 +102,8 @@ fn choose_by_fid(
         return Ok(Some(newer_unless_equal(copy, file)));
     }
 
-    // An empty file may be a placeholder whose own copy has already left the trash.
-    if preference == Preference::Latest && file.hsm.has(HS_RELEASED) && file.size == 0 && copy.stored.size > 0
-    {
+    // The placeholder's own copy has already left the trash.
+    if preference == Preference::Latest && may_be_empty_placeholder(file) && copy.stored.size > 0 {
         return Ok(Some((copy, Age::Unknown)));
     }
 
@@ -115,6 +114,12 @@ fn choose_by_fid(
     }
     let age = if is_suspect(copy.stored, file) { Age::Unknown } else { Age::Older };
     Ok(Some((copy, age)))
+}
+
+/// Returns whether a rebind may have given an empty file the data of another one. It needs a released file, but the
+/// release can have come after the catalog.
+pub(super) fn may_be_empty_placeholder(file: &Attributes) -> bool {
+    file.size == 0 && file.hsm.has_current_copy()
 }
 
 /// Decides whether to use a copy for a file that was not yet archived when the catalog was written.
