@@ -13,7 +13,6 @@
 #![warn(unreachable_pub)]
 
 mod archive_error;
-mod archive_mount;
 mod attempts;
 mod children;
 mod clock;

@@ -6,6 +6,7 @@
 #![deny(unsafe_code)]
 #![warn(unreachable_pub)]
 
+pub mod archive_mount;
 mod channel;
 pub mod completion;
 mod config;
@@ -14,6 +15,7 @@ mod error;
 pub mod guards;
 #[allow(unsafe_code, reason = "Lustre's ioctls")]
 mod hsm_file;
+mod mounts;
 #[allow(unsafe_code, reason = "a copytool can close our sockets, so they cannot be owned descriptors")]
 pub mod net;
 mod servers;

@@ -80,14 +80,6 @@ pub fn parse_mounts(table: &[u8]) -> Vec<MountEntry> {
     table.split(|byte| *byte == b'\n').filter_map(MountEntry::from_mounts).collect()
 }
 
-/// Returns the mount points in the content of `/etc/fstab`.
-pub fn points_in_fstab(fstab: &[u8]) -> Vec<PathBuf> {
-    let entries = fstab.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().starts_with(b"#"));
-    let points = entries
-        .filter_map(|line| line.split(u8::is_ascii_whitespace).filter(|field| !field.is_empty()).nth(1));
-    points.map(|point| unescape(point).into()).collect()
-}
-
 /// Decodes the kernel's octal escapes, such as `\040` for a space. `/proc/swaps` has them too.
 pub fn unescape(mut field: &[u8]) -> OsString {
     let mut decoded = Vec::with_capacity(field.len());
