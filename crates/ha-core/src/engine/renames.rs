@@ -127,9 +127,11 @@ impl Engine {
             new.identity == identity || has_same_name
         };
 
-        // If the device has got another name too, only the mount point is left. After a stop, that is more likely
-        // to be reused by a new target, which must start.
-        let point = if old.flags.stopped { None } else { mountpoint(&old.spec) };
+        // If the device has got another name too, only the mount point is left. After a mere stop, that is more
+        // likely to be reused by a new target, which must start.
+        let is_in_manual_use = old.flags.unmanaged || old.flags.maintenance_until.is_some();
+        let is_only_stopped = old.flags.stopped && !is_in_manual_use;
+        let point = if is_only_stopped { None } else { mountpoint(&old.spec) };
         let has_same_point = |new: &Resource| point.is_some() && mountpoint(&new.spec) == point;
 
         // Trying the old name first keeps a reload of a stopped site from taking quadratic time.

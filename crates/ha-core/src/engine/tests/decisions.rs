@@ -182,9 +182,15 @@ fn a_maintenance_follows_the_mount_point_if_both_names_change() {
         let parameters = format!("{{target: {device}, mountpoint: {point}}}");
         config(&format!("{{name: {name}, kind: lustre/Lustre, parameters: {parameters}}}"), &[name])
     };
-    for (point, is_covered) in [("/mnt/t", true), ("/mnt/other", false)] {
+    for (point, is_stopped, is_covered) in
+        [("/mnt/t", false, true), ("/mnt/t", true, true), ("/mnt/other", false, false)]
+    {
         let mut harness = Harness::new(target("t", "/dev/sdb", "/mnt/t"));
         harness.until("the target runs", |harness| harness.is_on("t", "h0"));
+        if is_stopped {
+            harness.submit(Command::Stop { target: "t".into() }).unwrap();
+            harness.run(MINUTE);
+        }
         harness.submit(maintenance("t", 60 * MINUTE)).unwrap();
         harness.host("h0").active.clear();
         harness.run(MINUTE);
