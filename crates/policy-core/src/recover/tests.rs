@@ -186,7 +186,9 @@ fn a_placeholder_gets_the_copy_of_its_rebind() {
 #[test]
 fn an_empty_placeholder_gets_the_copy_of_its_rebind_without_the_trash() {
     let reference = Some(CopyReference { size: 0, ..version(CATALOGED) });
-    for flags in [ARCHIVED | lustreapi_sys::abi::HS_RELEASED, ARCHIVED] {
+    for flags in
+        [ARCHIVED | lustreapi_sys::abi::HS_RELEASED, ARCHIVED, ARCHIVED | lustreapi_sys::abi::HS_DIRTY]
+    {
         let placeholder = Attributes { size: 0, reference, ..file(flags) };
         for second in [50, CATALOGED] {
             let copies = Copies { latest: Some(copy(second)), restorable: None };

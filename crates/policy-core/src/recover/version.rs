@@ -69,6 +69,12 @@ fn choose_by_fid(
         {
             return Ok(Some(newer_unless_equal(copy, file)));
         }
+        // The copy of a rebind keeps its generation, so it does not look newer.
+        Some(copy)
+            if preference == Preference::Latest && may_be_empty_placeholder(file) && copy.stored.size > 0 =>
+        {
+            return Ok(Some((copy, Age::Unknown)));
+        }
         _ => {}
     }
 
@@ -102,11 +108,6 @@ fn choose_by_fid(
         return Ok(Some(newer_unless_equal(copy, file)));
     }
 
-    // The placeholder's own copy has already left the trash.
-    if preference == Preference::Latest && may_be_empty_placeholder(file) && copy.stored.size > 0 {
-        return Ok(Some((copy, Age::Unknown)));
-    }
-
     // If the file's own copy was removed, an older copy under its FID belongs to an earlier file with the
     // same FID.
     if !file.hsm.may_have_copy() || is_truncated(copy.stored, file) {
@@ -116,10 +117,10 @@ fn choose_by_fid(
     Ok(Some((copy, age)))
 }
 
-/// Returns whether a rebind may have given an empty file the data of another one. It needs a released file, but the
-/// release can have come after the catalog.
+/// Returns whether the file is empty, and a copy that is not the one in the catalog may come from a rebind. That needs a
+/// released file, but the file can have been archived and released after the catalog.
 pub(super) fn may_be_empty_placeholder(file: &Attributes) -> bool {
-    file.size == 0 && file.hsm.has_current_copy()
+    file.size == 0 && (file.hsm.has_current_copy() || file.reference.is_some())
 }
 
 /// Decides whether to use a copy for a file that was not yet archived when the catalog was written.
