@@ -7,23 +7,30 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::mounts::{self, Mount};
+use crate::mounts::{self, ConfiguredMount, Mount};
 
 /// Ends a cycle of symbolic links.
 const MAX_COMPONENTS: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
-#[error("its archive is not mounted; run `mount {}`, or restart the copytool if the archive has moved", .0.display())]
+#[error(
+    "its archive is not mounted; run `mount {}` and repeat any bind mount of it, or correct /etc/fstab and restart the \
+     copytool if the archive has moved",
+    .0.display()
+)]
 pub struct NotMounted(PathBuf);
 
-/// The mounts that an archive's directory needs.
+/// An archive's directory, and the mounts that it needs.
 #[derive(Debug)]
-pub struct ArchiveMounts(Vec<NeededMount>);
-
-#[derive(Debug, PartialEq, Eq)]
-struct NeededMount {
+pub struct ArchiveMounts {
+    /// The path to open. A relative one stays relative, because a later mount does not change the working directory.
+    path: PathBuf,
+    /// The same path, absolute and without links.
     directory: PathBuf,
+    /// The innermost mount point above the directory.
     point: PathBuf,
+    /// The configured mount point of the archive's file system. It differs from `point` if that is a bind mount.
+    storage_point: Option<PathBuf>,
 }
 
 impl ArchiveMounts {
@@ -32,57 +39,80 @@ impl ArchiveMounts {
         Self::among(root, mounts::configured(), &mounts::current())
     }
 
-    fn among(root: &Path, mut configured: Vec<Mount>, current: &[Mount]) -> Self {
-        let mut needed = Vec::new();
-        let mut next = std::path::absolute(root).ok();
+    fn among(root: &Path, mut configured: Vec<ConfiguredMount>, current: &[Mount]) -> Self {
+        let directory = resolved(root);
+        let mut mount = take_mount_above(root, &mut configured, current);
+        let points = current.iter().map(|mount| &mount.point).chain(mount.as_ref().map(|mount| &mount.point));
+        let point = points.filter(|point| directory.starts_with(point)).max_by_key(|point| depth(point));
+        let point = point.map_or_else(|| "/".into(), PathBuf::clone);
 
         // A bind mount succeeds on an empty mount point too, so the mount of its source is needed as well.
-        while let Some(given) = next.take() {
-            let directory = given.canonicalize().unwrap_or_else(|_| given.clone());
-            let could_hang = |path: &Path| {
-                let is_on_the_way = directory.starts_with(path) || given.starts_with(path);
-                !is_on_the_way && current.iter().any(|mount| mount.point == path && !mount.is_local())
-            };
-            for mount in &mut configured {
-                if let Some(point) = follow_links(&mount.point, could_hang) {
-                    mount.point = point;
-                }
-            }
-
-            // Of two mounts on one point, this takes the later one, and only a configured one has its bind source.
-            let Some(mount) = innermost_above(&directory, current.iter().chain(&configured)).cloned() else {
-                break;
-            };
-            if let (Some(source), Ok(below)) = (&mount.bind_source, directory.strip_prefix(&mount.point)) {
-                next = Some(source.join(below));
-                configured.retain(|other| *other != mount);
-            }
-            needed.push(NeededMount { directory, point: mount.point });
+        let mut source = directory.clone();
+        while let Some(ConfiguredMount { point, bind_source: Some(bind_source) }) = &mount {
+            source = bind_source.join(resolved(&source).strip_prefix(point).unwrap_or(Path::new("")));
+            mount = take_mount_above(&source, &mut configured, current);
         }
-        Self(needed)
+
+        let path = if root.is_relative() { root.to_owned() } else { directory.clone() };
+        Self { path, directory, point, storage_point: mount.map(|mount| mount.point) }
     }
 
     /// This can hang like any call to the archive.
     pub fn check(&self) -> Result<(), NotMounted> {
-        for needed in &self.0 {
-            // Opening the directory makes an automounter mount it again.
-            let is_mounted = || needed.is_among(&mounts::current());
-            if !(is_mounted() || (fs::read_dir(&needed.directory).is_ok() && is_mounted())) {
-                return Err(NotMounted(needed.point.clone()));
-            }
+        // Without /proc, nothing shows the mounts.
+        if mounts::current().is_empty() { Ok(()) } else { self.check_with(mounts::holding) }
+    }
+
+    /// The list of mounts cannot answer this, because it also has those that a later mount hides.
+    fn check_with(&self, holding: impl Fn(&Path) -> Option<Mount>) -> Result<(), NotMounted> {
+        let Some(holder) = holding(&self.path) else {
+            // The mount table of a chroot lacks the root directory.
+            return if self.point.parent().is_none() { Ok(()) } else { Err(NotMounted(self.point.clone())) };
+        };
+        if !holder.point.starts_with(&self.point) {
+            return Err(NotMounted(self.point.clone()));
+        }
+
+        // A bind mount, such as that of a sandbox, can show the directory that the missing mount should cover.
+        if let Some(point) = &self.storage_point
+            && let Some(covered) = point.parent().and_then(holding)
+            && covered.device == holder.device
+            && holder.path_on_device(&self.directory).starts_with(covered.path_on_device(point))
+        {
+            return Err(NotMounted(point.clone()));
         }
         Ok(())
     }
 }
 
-impl NeededMount {
-    fn is_among(&self, current: &[Mount]) -> bool {
-        // The mount table of a chroot lacks the root directory, or is missing.
-        let is_unknowable = self.point.parent().is_none() || current.is_empty();
-        is_unknowable
-            || innermost_above(&self.directory, current)
-                .is_some_and(|mount| mount.point.starts_with(&self.point))
+fn resolved(path: &Path) -> PathBuf {
+    path.canonicalize().or_else(|_| std::path::absolute(path)).unwrap_or_else(|_| path.to_owned())
+}
+
+fn depth(path: &Path) -> usize {
+    path.components().count()
+}
+
+/// Removes the innermost mount above `path` from `configured`, and returns it.
+fn take_mount_above(
+    path: &Path,
+    configured: &mut Vec<ConfiguredMount>,
+    current: &[Mount],
+) -> Option<ConfiguredMount> {
+    let directory = resolved(path);
+    let could_hang = |other: &Path| {
+        let is_on_the_way = directory.starts_with(other) || path.starts_with(other);
+        !is_on_the_way && current.iter().any(|mount| mount.point == other && !mount.is_local())
+    };
+    for mount in configured.iter_mut() {
+        if let Some(point) = follow_links(&mount.point, could_hang) {
+            mount.point = point;
+        }
     }
+
+    let above = configured.iter().enumerate().filter(|(_, mount)| directory.starts_with(&mount.point));
+    let (position, _) = above.max_by_key(|(_, mount)| depth(&mount.point))?;
+    Some(configured.remove(position))
 }
 
 /// Like `canonicalize`, but gives up before it touches a path that `could_hang`.
@@ -110,50 +140,57 @@ fn follow_links(path: &Path, could_hang: impl Fn(&Path) -> bool) -> Option<PathB
     None
 }
 
-fn innermost_above<'m>(directory: &Path, mounts: impl IntoIterator<Item = &'m Mount>) -> Option<&'m Mount> {
-    let above = mounts.into_iter().filter(|mount| directory.starts_with(&mount.point));
-    above.max_by_key(|mount| mount.point.components().count())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mounts::parse_table;
+    use crate::mounts::{parse_fstab, parse_mountinfo};
 
-    /// Returns the first mount point whose mount `root` lacks.
-    fn missing(root: &Path, fstab: &str, current: &str) -> Option<PathBuf> {
-        let current = parse_table(current.as_bytes());
-        let ArchiveMounts(needed) = ArchiveMounts::among(root, parse_table(fstab.as_bytes()), &current);
-        needed.into_iter().find(|needed| !needed.is_among(&current)).map(|needed| needed.point)
+    /// Returns the mount point whose mount `root` lacks. Each of `mounted` has a device, the directory of that device, a
+    /// mount point and a type, and hides those before it.
+    fn missing(root: &str, fstab: &str, mounted: &[&str]) -> Option<String> {
+        let line = |mount: &&str| {
+            let (place, kind) = mount.rsplit_once(' ').unwrap();
+            format!("1 1 {place} rw - {kind} source rw\n")
+        };
+        let table: String = ["8:0 / / xfs"].iter().chain(mounted).map(line).collect();
+        let current = parse_mountinfo(table.as_bytes());
+
+        let archive = ArchiveMounts::among(root.as_ref(), parse_fstab(fstab.as_bytes()), &current);
+        let holding = |path: &Path| current.iter().rfind(|mount| path.starts_with(&mount.point)).cloned();
+        archive.check_with(holding).err().map(|NotMounted(point)| point.display().to_string())
     }
 
     #[test]
     fn the_archive_needs_the_innermost_mount_above_it() {
         let fstab = "/dev/a / xfs\n/dev/b /data xfs\nnas:/ /data/pool/ nfs\n";
-        for (root, expected) in [
-            ("/data/pool", Some("/data/pool")),
-            ("/data/pool/1", Some("/data/pool")),
-            ("/data/pool2", None),
-            ("/a", None),
+        let (data, pool) = ("8:1 / /data xfs", "0:9 / /data/pool nfs");
+        for (root, mounted, expected) in [
+            ("/data/pool/1", &[data, pool][..], None),
+            ("/data/pool/1", &[data], Some("/data/pool")),
+            ("/data/pool2", &[data], None),
+            ("/a", &[], None),
+            // The parent has been mounted later, and hides the archive.
+            ("/data/pool", &[pool, data], Some("/data/pool")),
+            // A sandbox has bound the mount point onto itself.
+            ("/data/pool", &[data, "8:1 /pool /data/pool xfs"], Some("/data/pool")),
+            ("/data/pool", &[data, pool, pool], None),
         ] {
-            assert_eq!(
-                missing(root.as_ref(), fstab, "/dev/b /data xfs rw"),
-                expected.map(PathBuf::from),
-                "{root}"
-            );
+            assert_eq!(missing(root, fstab, mounted).as_deref(), expected, "{root} {mounted:?}");
         }
     }
 
     #[test]
-    fn a_bind_mount_needs_the_mount_of_its_source() {
+    fn a_bind_mount_must_show_the_mount_of_its_source() {
         let fstab = "nas:/ /nas nfs\n/nas/hsm /archive none bind\n/self /self none bind\n";
-        for (root, current, expected) in [
-            ("/archive/1", "/dev/a /archive xfs rw", Some("/nas")),
-            ("/archive/1", "nas:/ /nas nfs rw", Some("/archive")),
-            ("/archive/1", "nas:/ /nas nfs rw\nnas:/hsm /archive nfs rw", None),
-            ("/self", "/dev/a /self xfs rw", None),
+        let (nas, early) = ("0:9 / /nas nfs", "8:0 /nas/hsm /archive xfs");
+        for (root, mounted, expected) in [
+            ("/archive/1", &[early][..], Some("/nas")),
+            ("/archive/1", &[early, nas], Some("/nas")),
+            ("/archive/1", &[nas], Some("/archive")),
+            ("/archive/1", &[nas, "0:9 /hsm /archive nfs"], None),
+            ("/self", &["8:0 /self /self xfs"], None),
         ] {
-            assert_eq!(missing(root.as_ref(), fstab, current), expected.map(PathBuf::from), "{current}");
+            assert_eq!(missing(root, fstab, mounted).as_deref(), expected, "{mounted:?}");
         }
     }
 
@@ -161,13 +198,13 @@ mod tests {
     fn a_link_in_fstab_is_followed_on_a_local_file_system_only() {
         let directory = tempfile::tempdir().unwrap();
         let top = directory.path().canonicalize().unwrap();
-        let (archive, srv) = (top.join("archive"), top.join("srv"));
+        let [archive, srv] = ["archive", "srv"].map(|name| top.join(name).display().to_string());
         fs::create_dir(&srv).unwrap();
-        std::os::unix::fs::symlink(&archive, srv.join("hsm")).unwrap();
+        std::os::unix::fs::symlink(&archive, format!("{srv}/hsm")).unwrap();
 
-        let fstab = format!("nas:/ {}/hsm nfs", srv.display());
+        let fstab = format!("nas:/ {srv}/hsm nfs");
         for (kind, expected) in [("xfs", Some(archive.clone())), ("nfs", None)] {
-            assert_eq!(missing(&archive, &fstab, &format!("a {} {kind} rw", srv.display())), expected);
+            assert_eq!(missing(&archive, &fstab, &[&format!("8:1 / {srv} {kind}")]), expected);
         }
     }
 
@@ -188,13 +225,13 @@ mod tests {
     #[test]
     fn a_link_is_followed_and_a_lost_mount_is_noticed() {
         let archive = ArchiveMounts::of(Path::new("/proc/self/root/proc/sys"));
-        assert!(archive.0[0].point.starts_with("/proc") && archive.check().is_ok());
+        assert!(archive.point.starts_with("/proc") && archive.check().is_ok());
 
-        let directory = std::env::current_dir().unwrap().join("src");
-        assert!(
-            ArchiveMounts(vec![NeededMount { directory: directory.clone(), point: directory }])
-                .check()
-                .is_err()
-        );
+        // A copytool would create the missing directories.
+        for path in ["src", "src/missing/1"].map(PathBuf::from) {
+            let directory = resolved(&path);
+            let archive = ArchiveMounts { path, point: directory.clone(), directory, storage_point: None };
+            assert!(archive.check().is_err());
+        }
     }
 }
