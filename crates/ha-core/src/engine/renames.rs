@@ -10,7 +10,7 @@ use coordinatool_ha_model::config::{Config, Resource};
 use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::GroupFlags;
-use coordinatool_ha_model::storage::{StorageName, mountpoint};
+use coordinatool_ha_model::storage::{self, StorageName};
 
 use super::machine::Engine;
 use super::view::marks::Mark;
@@ -30,11 +30,19 @@ impl Engine {
     pub(super) fn keep_decisions_about_renamed_resources(&mut self, old_config: Option<&Config>) {
         let mut former = old_config.map(|old_config| self.decisions_under(old_config)).unwrap_or_default();
         former.extend(self.decisions_about_unconfigured_names());
-        self.keep_marks_of_unmounted_resources();
+        self.keep_marks_of_unmounted_resources(old_config);
 
         for old in former {
-            let Some(new) = self.successor_of(&old).cloned() else { continue };
-            self.apply_decisions(&old.flags, &new);
+            // After a mere stop, a new target is more likely to be a replacement, which must start.
+            let successors = if old.flags.unmanaged || old.flags.maintenance_until.is_some() {
+                self.possible_successors(&old, old_config)
+            } else {
+                Vec::from_iter(self.successor_of(&old).cloned())
+            };
+            if successors.is_empty() {
+                continue;
+            }
+            successors.iter().for_each(|new| self.apply_decisions(&old.flags, new));
 
             // A later resource with one of the old names must not inherit the decisions.
             if !self.config.groups.contains_key(&old.group) && self.state.groups.contains_key(&old.group) {
@@ -47,15 +55,18 @@ impl Engine {
         }
     }
 
-    fn keep_marks_of_unmounted_resources(&mut self) {
+    fn keep_marks_of_unmounted_resources(&mut self, old_config: Option<&Config>) {
         for mark in Vec::from_iter(self.view().marks()) {
             let Mark::Unmounted { host, resource } = &mark else { continue };
             let group = GroupId::from(resource.as_str());
             let Some(old) = self.stored_resource(resource, group, GroupFlags::default()) else { continue };
-            let Some(new) = self.successor_of(&old).filter(|new| new.spec.id != *resource) else { continue };
 
-            let renamed = Mark::Unmounted { host: host.clone(), resource: new.spec.id.clone() };
-            self.state.record(renamed.addition());
+            for new in
+                self.possible_successors(&old, old_config).iter().filter(|new| new.spec.id != *resource)
+            {
+                let renamed = Mark::Unmounted { host: host.clone(), resource: new.spec.id.clone() };
+                self.state.record(renamed.addition());
+            }
         }
     }
 
@@ -120,27 +131,40 @@ impl Engine {
     fn successor_of(&self, old: &FormerResource) -> Option<&Resource> {
         let identity = Resource::identify(&old.spec);
         let storage = StorageName::of(&old.spec);
-        let has_same_storage = |new: &Resource| {
-            let has_same_name = storage.is_some()
+        let is_successor = |new: &&Resource| {
+            let has_same_storage = storage.is_some()
                 && Resource::is_same_use(&old.spec, &new.spec)
                 && StorageName::of(&new.spec) == storage;
-            new.identity == identity || has_same_name
+            (new.identity == identity || has_same_storage) && self.shares_a_host(old, new)
         };
-
-        // If the device has got another name too, only the mount point is left. After a mere stop, that is more
-        // likely to be reused by a new target, which must start.
-        let is_in_manual_use = old.flags.unmanaged || old.flags.maintenance_until.is_some();
-        let is_only_stopped = old.flags.stopped && !is_in_manual_use;
-        let point = if is_only_stopped { None } else { mountpoint(&old.spec) };
-        let has_same_point = |new: &Resource| point.is_some() && mountpoint(&new.spec) == point;
 
         // Trying the old name first keeps a reload of a stopped site from taking quadratic time.
         let namesake = self.config.resources.get(&old.spec.id).into_iter();
-        let all = namesake.chain(self.config.resources.values()).map(AsRef::as_ref);
-        let mut on_old_hosts =
-            all.filter(|new| self.config.hosts_of(new).any(|host| old.hosts.contains(host)));
-        let by_storage = on_old_hosts.clone().find(|new| has_same_storage(new));
-        by_storage.or_else(|| on_old_hosts.find(|new| has_same_point(new)))
+        namesake.chain(self.config.resources.values()).map(AsRef::as_ref).find(is_successor)
+    }
+
+    /// Like [`Self::successor_of`], but also covers a device that has got another name. Nothing then identifies the
+    /// successor, so it can be any target that this change of the configuration adds on the same hosts.
+    fn possible_successors(&self, old: &FormerResource, old_config: Option<&Config>) -> Vec<Resource> {
+        let namesake = || self.config.resources.get(&old.spec.id).map(AsRef::as_ref);
+        if let Some(new) = self.successor_of(old).or_else(namesake) {
+            return vec![new.clone()];
+        }
+        if !storage::is_target(&old.spec)
+            || old_config.is_some_and(|config| !config.resources.contains_key(&old.spec.id))
+        {
+            return Vec::new();
+        }
+
+        let known: BTreeSet<_> =
+            self.state.candidates.values().flatten().map(|(_, stored)| &stored.spec.id).collect();
+        let is_added = |new: &&Resource| storage::is_target(&new.spec) && !known.contains(&new.spec.id);
+        let added = self.config.resources.values().map(AsRef::as_ref).filter(is_added);
+        added.filter(|new| self.shares_a_host(old, new)).cloned().collect()
+    }
+
+    fn shares_a_host(&self, old: &FormerResource, new: &Resource) -> bool {
+        self.config.hosts_of(new).any(|host| old.hosts.contains(host))
     }
 
     /// Adds decisions to those that already apply to a resource.

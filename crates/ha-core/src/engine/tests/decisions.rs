@@ -177,28 +177,32 @@ fn the_maintenance_of_a_removed_host_can_be_ended() {
 }
 
 #[test]
-fn a_maintenance_follows_the_mount_point_if_both_names_change() {
-    let target = |name: &str, device: &str, point: &str| {
-        let parameters = format!("{{target: {device}, mountpoint: {point}}}");
+fn a_maintenance_covers_the_new_targets_if_its_own_loses_all_its_names() {
+    let target = |name: &str, device: &str| {
+        let parameters = format!("{{target: {device}, mountpoint: /mnt/{name}}}");
         config(&format!("{{name: {name}, kind: lustre/Lustre, parameters: {parameters}}}"), &[name])
     };
-    for (point, is_stopped, is_covered) in
-        [("/mnt/t", false, true), ("/mnt/t", true, true), ("/mnt/other", false, false)]
-    {
-        let mut harness = Harness::new(target("t", "/dev/sdb", "/mnt/t"));
+    let stop = || Command::Stop { target: "t".into() };
+    for (commands, is_covered) in [
+        (vec![maintenance("t", 60 * MINUTE)], true),
+        (vec![maintenance("h0", 60 * MINUTE)], true),
+        (vec![stop(), maintenance("t", 60 * MINUTE)], true),
+        (vec![stop()], false),
+    ] {
+        let mut harness = Harness::new(target("t", "/dev/sdb"));
         harness.until("the target runs", |harness| harness.is_on("t", "h0"));
-        if is_stopped {
-            harness.submit(Command::Stop { target: "t".into() }).unwrap();
+        for command in commands {
+            harness.submit(command).unwrap();
             harness.run(MINUTE);
         }
-        harness.submit(maintenance("t", 60 * MINUTE)).unwrap();
         harness.host("h0").active.clear();
         harness.run(MINUTE);
 
-        let config = Box::new(target("mgs", "/dev/disk/by-id/a", point));
+        let config = Box::new(target("mgs", "/dev/disk/by-id/a"));
         harness.submit(Command::Reload { config }).unwrap();
         harness.run(10 * MINUTE);
-        assert_eq!(harness.is_on("mgs", "h0"), !is_covered, "{point}: {:?}", harness.log);
+        let is_mounted = harness.is_on("mgs", "h0") || harness.is_on("mgs", "h1");
+        assert_eq!(is_mounted, !is_covered, "{:?}", harness.log);
     }
 }
 
