@@ -185,3 +185,19 @@ fn a_target_fails_over_only_to_its_service_nodes() {
     let moved = || cluster.site().mounted().get("home-OST0000").cloned().filter(|host| host != "h2");
     assert_eq!(harness::poll(harness::wait_limit(), moved).as_deref(), Some("h1"));
 }
+
+#[test]
+fn an_import_that_omits_a_service_node_raises_an_alert() {
+    let mut cluster = Cluster::with_site(Shape::hosts(2));
+    let disk = cluster.add_disk(1, &["h0"]);
+    let nodes = "--servicenode=10.0.0.1@tcp --servicenode=10.0.0.2@tcp";
+    cluster
+        .site()
+        .run("h0", &format!("mkfs.lustre --mgs --mdt --fsname=home --index=0 {nodes} {}", disk.path));
+    cluster.site().make_directory("h0", "/mnt/mdt");
+    cluster.site().run("h0", &format!("mount -t lustre {} /mnt/mdt", disk.path));
+    start(&mut cluster);
+
+    assert_output(&cluster, "fs import home --config -y", 0, &["hosts: [h0]"]);
+    crate::problems::wait_alert(&cluster, "h0", AlertKind::NoFailoverHost);
+}

@@ -58,6 +58,24 @@ impl ServiceNodes {
             .all(|nid| contains_nid(self.hosts.values().chain(configured.values()).flatten(), nid))
     }
 
+    /// Returns whether a target has only one host, although another configured host may be one of its service nodes.
+    pub fn lacks_failover_host(&self, config: &Config, target: &Target) -> bool {
+        let [only] = &target.hosts[..] else { return false };
+        let (Some(own), Some(registered)) = (self.hosts.get(only), self.targets.get(&target.name)) else {
+            return false;
+        };
+        if own.is_empty() || !config.settings.check_service_nodes || self.has_floating_nid(config, target) {
+            return false;
+        }
+
+        // The NIDs of a host are unknown while it is down, or has not loaded LNet.
+        let may_have = |host: &HostId, nid: &str| {
+            self.hosts.get(host).is_none_or(|nids| nids.is_empty() || contains_nid(nids, nid))
+        };
+        let mut foreign = registered.iter().filter(|nid| *nid != "0@lo" && !contains_nid(own, nid));
+        foreign.any(|nid| config.hosts.keys().any(|host| may_have(host, nid)))
+    }
+
     /// Returns whether a registered NID is a floating address that moves with the target's group. A failover
     /// host gets such an address only when the group moves to that host.
     fn has_floating_nid(&self, config: &Config, target: &Target) -> bool {
@@ -96,6 +114,41 @@ resources:
         };
         let system = &config.file_systems["fs"];
         nodes.unreachable_hosts(&config, system, &system.targets[0]).into_iter().map(HostId::as_str).collect()
+    }
+
+    #[test]
+    fn a_target_lacks_a_failover_host_if_a_service_node_is_left_out() {
+        let (a, b, gone) = ("10.0.0.1@tcp", "10.0.0.2@tcp", "10.0.0.9@tcp");
+        for (hosts, registered, seen, expected) in [
+            ("a", &[a, b][..], &[a, b][..], true),
+            ("a", &[a, b], &[a], true),
+            ("a", &[a, b], &[], false),
+            ("a", &[a], &[a, b], false),
+            ("a", &[a, gone], &[a, b], false),
+            ("a, b", &[a, b], &[a, b], false),
+        ] {
+            let text = format!(
+                "name: fs\ntargets: [{{name: MDT0000, mgs: true, device: /dev/m, hosts: [{hosts}]}}]"
+            );
+            let files = [File { name: "fs.yaml".to_owned(), text }];
+            let config =
+                load_with("hosts: [{hostname: a}, {hostname: b}]", "ha.yaml", &files).unwrap().config;
+            let nodes = ServiceNodes {
+                targets: [("fs-MDT0000".to_owned(), registered.iter().map(ToString::to_string).collect())]
+                    .into(),
+                hosts: ["a", "b"]
+                    .into_iter()
+                    .zip(seen)
+                    .map(|(host, nid)| (host.into(), vec![(*nid).to_owned()]))
+                    .collect(),
+            };
+            let target = &config.file_systems["fs"].targets[0];
+            assert_eq!(
+                nodes.lacks_failover_host(&config, target),
+                expected,
+                "{hosts} {registered:?} {seen:?}"
+            );
+        }
     }
 
     #[test]

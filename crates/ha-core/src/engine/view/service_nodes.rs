@@ -24,7 +24,38 @@ impl View<'_> {
     pub(crate) fn service_node_alerts(&self) -> Vec<DetailedAlert> {
         let nodes = self.service_nodes();
         let systems = self.config.file_systems.values();
-        systems.flat_map(|system| self.service_node_alerts_of(system, &nodes)).collect()
+        let mut alerts = Vec::new();
+        for system in systems {
+            alerts.extend(self.service_node_alerts_of(system, &nodes));
+            alerts.extend(self.omitted_service_node_alerts(system, &nodes));
+        }
+        alerts
+    }
+
+    /// Returns a warning for each host whose targets were formatted to fail over, but have no second host. An import
+    /// leaves out a host that is down or cannot see the disks.
+    fn omitted_service_node_alerts(&self, system: &FileSystem, nodes: &ServiceNodes) -> Vec<DetailedAlert> {
+        let mut by_host: BTreeMap<&HostId, Vec<&str>> = BTreeMap::new();
+        for target in system.targets.iter().filter(|target| nodes.lacks_failover_host(self.config, target)) {
+            target.hosts.iter().for_each(|host| by_host.entry(host).or_default().push(&target.name));
+        }
+
+        let alert = |(host, targets): (&HostId, Vec<&str>)| {
+            let text = format!(
+                "no failover host is configured for {}, although the MGS lists a second service node; add that host to \
+                 `hosts`, or drop its NIDs with `ctool fs nids {}`",
+                abbreviated(&targets),
+                system.name
+            );
+            DetailedAlert::new(
+                AlertKind::NoFailoverHost,
+                host.as_str(),
+                text,
+                self.leadership.started_at_wall(),
+            )
+            .with_detail(&system.name)
+        };
+        by_host.into_iter().map(alert).collect()
     }
 
     /// Returns the alerts of one file system: one for each target that runs on a host where clients cannot
@@ -68,13 +99,17 @@ fn describe_unreachable(target: &str, host: &HostId, nodes: &ServiceNodes) -> St
     )
 }
 
-/// Describes a host to which `targets` could fail over, although it is not their service node.
-fn describe_at_risk(targets: &[&str]) -> String {
+fn abbreviated(targets: &[&str]) -> String {
     let mut names = targets[..targets.len().min(MAX_LISTED)].join(", ");
     if targets.len() > MAX_LISTED {
         names.push_str(&format!(" and {} more", targets.len() - MAX_LISTED));
     }
+    names
+}
 
+/// Describes a host to which `targets` could fail over, although it is not their service node.
+fn describe_at_risk(targets: &[&str]) -> String {
+    let names = abbreviated(targets);
     format!(
         "the host is not a service node of {names}, so clients would not find these targets after a \
          failover to it; remove the host from the `hosts` of these targets, or register its NIDs"

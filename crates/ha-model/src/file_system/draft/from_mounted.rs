@@ -58,9 +58,6 @@ pub fn from_mounted_with_options(
 
     // Clients look for a target only on its service nodes, so a failover to any other host is useless.
     let nodes = service_nodes(site, name, &mounts, registered);
-    if let Some(obstacle) = unseen_service_node(site, name, &mounts, &nodes) {
-        return Err([vec![obstacle], warnings].concat());
-    }
     for mount in &mounts {
         warnings.extend(failover_warnings(site, mount, &mount.name(name), &nodes));
     }
@@ -185,28 +182,6 @@ fn write_target(
     if let Some(serial) = &mount.target.serial {
         text.key_of_entry("serial", serial);
     }
-}
-
-/// Finds a service node that may be one of the unresponsive hosts. The draft would omit that host, and no alert shows that
-/// a target has only one.
-fn unseen_service_node(
-    site: Site<'_>,
-    name: &str,
-    mounts: &[Mount<'_>],
-    nodes: &ServiceNodes,
-) -> Option<String> {
-    if site.unresponsive_host_warnings().is_empty() {
-        return None;
-    }
-    let mut new_targets = mounts.iter().filter(|mount| site.configured_resource(mount).is_none());
-    new_targets.find_map(|mount| {
-        let target = mount.name(name);
-        let nid = nodes.targets.get(&target)?.iter().find(|nid| !contains_nid(nodes.hosts.values().flatten(), nid))?;
-        Some(format!(
-            "{target} can fail over to {nid}, which no responding host has; start the agent there, or remove that host \
-             from the configuration"
-        ))
-    })
 }
 
 fn import_obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {

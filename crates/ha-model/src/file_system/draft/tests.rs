@@ -307,19 +307,3 @@ fn unconfigured_mounted_file_systems_are_listed() {
     ];
     assert_eq!(lines.collect::<Vec<_>>(), expected);
 }
-
-#[test]
-fn an_import_needs_the_service_nodes_to_respond() {
-    let nids = ["10.0.0.1@tcp", "10.0.0.2@tcp"].map(str::to_owned);
-    let registered = Registered::from([("fs-MDT0000".to_owned(), nids.into())]);
-    for (silent, expected) in
-        [("b", "refused: fs-MDT0000 can fail over to 10.0.0.2@tcp"), ("c", "fs-MDT0000=1@ab")]
-    {
-        let site = Site {
-            config: &config(&[]),
-            surveys: &surveys(&format!("ab 1 label=fs-MDT0000 mgs; {silent} silent")),
-        };
-        let found = outcome(&[], "fs", from_mounted(site, "fs", &registered));
-        assert!(found.contains(expected), "{found}");
-    }
-}
