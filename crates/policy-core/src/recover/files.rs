@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use lustreapi_sys::abi::HS_RELEASED;
 
 use super::directories::{self, Place, Places};
-use super::version::{self, Age};
+use super::version::{self, Age, Preference};
 use super::{Finding, Obstacle, Options, Outcome, Ports, Shortcoming, Source, finding};
 use crate::catalog::{CatalogEntry, SpecialFile};
 use crate::file::{Attributes, Entry, FileType};
@@ -215,6 +215,16 @@ impl Creator<'_> {
                 }
             }
         };
+
+        let is_blank =
+            file.file_type == FileType::File && copy.as_ref().is_none_or(|copy| copy.holds_only_zeros);
+        if is_blank
+            && self.options.preference == Preference::Latest
+            && version::may_have_data_of_other_owner(self.ports.copies, entry.fid, file)?
+        {
+            shortcomings.insert(Shortcoming::UnverifiedCopy);
+        }
+
         let entry = CatalogEntry { attributes, special: entry.special, ..CatalogEntry::default() };
         Ok(Ok(Plan { entry, copy, shortcomings }))
     }

@@ -198,6 +198,17 @@ fn an_empty_placeholder_gets_the_copy_of_its_rebind_without_the_trash() {
 }
 
 #[test]
+fn a_rebound_copy_of_another_owner_is_noticed() {
+    for (second, uid, is_noticed) in [(200, 1234, true), (200, 0, false), (CATALOGED, 1234, false)] {
+        let mut latest = copy(second);
+        latest.stored.uid = uid;
+        let copies = Copies { latest: Some(latest), restorable: None };
+        let found = super::version::may_have_data_of_other_owner(&copies, Fid::default(), &file(ARCHIVED));
+        assert_eq!(found.unwrap(), is_noticed, "{second} {uid}");
+    }
+}
+
+#[test]
 fn a_truncated_object_is_no_older_version() {
     // The object's key still has the generation and the checksum, and its metadata is lost.
     let mut truncated = copy(CATALOGED);

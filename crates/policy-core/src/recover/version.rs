@@ -123,6 +123,22 @@ pub(super) fn may_be_empty_placeholder(file: &Attributes) -> bool {
     file.size == 0 && (file.hsm.has_current_copy() || file.reference.is_some())
 }
 
+/// Returns whether a rebind may have given a placeholder the copy of another user's file. [`choose`] rejects such a copy,
+/// because it may as well belong to an unrelated file with the same FID.
+pub(super) fn may_have_data_of_other_owner(
+    copies: &dyn OldCopies,
+    fid: Fid,
+    file: &Attributes,
+) -> Result<bool> {
+    if !file.hsm.may_have_copy() {
+        return Ok(false);
+    }
+    Ok(copies.latest(fid, file)?.is_some_and(|copy| {
+        let has_data = copy.stored.size > 0 && !copy.holds_only_zeros;
+        has_data && copy.stored.uid != file.uid && !has_referenced_content(copy.stored, file)
+    }))
+}
+
 /// Decides whether to use a copy for a file that was not yet archived when the catalog was written.
 ///
 /// The copy may belong to an earlier file with the same FID, even if the size and the mtime match. A data set
