@@ -12,6 +12,8 @@ pub(crate) struct Options {
     pub hsm_root: Option<PathBuf>,
     /// The copytool reports success without doing anything.
     pub dry_run: bool,
+    /// The chunk size is 0, so `lhsmtool_posix` copies no data, and reports success (`ct_copy_data`).
+    pub has_empty_chunks: bool,
 }
 
 impl Options {
@@ -30,23 +32,30 @@ impl Options {
             let abbreviates = |option: &str| name.len() > 3 && option.as_bytes().starts_with(name);
             options.dry_run |= abbreviates("--dry-run");
 
-            let root = if abbreviates("--hsm-root") || abbreviates("--hsm_root") {
-                value.or_else(|| arguments.next())
-            } else {
-                value_of_p(argument)
-                    .and_then(|value| if value.is_empty() { arguments.next() } else { Some(value) })
+            let mut value_of = |long: [&str; 2], short: u8| {
+                if long.into_iter().any(abbreviates) {
+                    return value.or_else(|| arguments.next());
+                }
+                let rest = after_short_option(argument, short)?;
+                if rest.is_empty() { arguments.next() } else { Some(rest) }
             };
-            options.hsm_root = root.map(|root| OsStr::from_bytes(root).into()).or(options.hsm_root);
+            if let Some(root) = value_of(["--hsm-root", "--hsm_root"], b'p') {
+                options.hsm_root = Some(OsStr::from_bytes(root).into());
+            }
+            if let Some(size) = value_of(["--chunk-size", "--chunk_size"], b'c') {
+                options.has_empty_chunks =
+                    String::from_utf8_lossy(size).trim_end_matches(char::is_alphabetic).parse() == Ok(0.0);
+            }
         }
         options
     }
 }
 
-/// Returns the rest of an argument that has the option `-p`.
-fn value_of_p(argument: &[u8]) -> Option<&[u8]> {
+/// Returns the rest of an argument that has the option `letter`.
+fn after_short_option(argument: &[u8], letter: u8) -> Option<&[u8]> {
     let letters = argument.strip_prefix(b"-")?;
-    let flags = letters.iter().take_while(|letter| FLAGS.contains(letter)).count();
-    letters[flags..].strip_prefix(b"p")
+    let flags = letters.iter().take_while(|flag| FLAGS.contains(flag)).count();
+    letters[flags..].strip_prefix(&[letter])
 }
 
 #[cfg(test)]
@@ -65,6 +74,19 @@ mod tests {
             assert_eq!(parse(arguments).hsm_root, Some("/a".into()), "{arguments}");
         }
         assert_eq!(parse("--pid-file /a -P/p -f/p --help"), Options::default());
+    }
+
+    #[test]
+    fn a_chunk_size_of_zero_is_found() {
+        for (arguments, is_zero) in [
+            ("--chunk-size 0", true),
+            ("--chunk_size=0M", true),
+            ("-vc0", true),
+            ("-c 0 -c 0.5", false),
+            ("-c /etc/0", false),
+        ] {
+            assert_eq!(parse(arguments).has_empty_chunks, is_zero, "{arguments}");
+        }
     }
 
     #[test]

@@ -95,6 +95,9 @@ fn checked_archive() -> Result<Option<ArchiveMounts>, c_int> {
     if options.dry_run {
         return Err(refuse(&"with --dry-run, it would mark files as archived without a copy", libc::EINVAL));
     }
+    if options.has_empty_chunks {
+        return Err(refuse(&"with --chunk-size 0, it would write empty copies", libc::EINVAL));
+    }
 
     let archive = options.hsm_root.as_deref().map(ArchiveMounts::of);
     archive.iter().try_for_each(ArchiveMounts::check).map_err(|error| refuse(&error, libc::ENODEV))?;

@@ -324,6 +324,10 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         if attempt.writes_to_archive() && !is_error && handle.has_lost_archive() {
             return -libc::ENODEV;
         }
+        // The mount point can have an old copy. This error passes the restore to the archive's other movers.
+        if attempt.action == abi::HSMA_RESTORE && !is_error && handle.has_lost_archive() {
+            return -libc::ENOENT;
+        }
 
         // From here on, a cancel of this REMOVE is ignored: see `Withhold::RemoveIsRunning`.
         let is_remove = attempt.action == abi::HSMA_REMOVE;

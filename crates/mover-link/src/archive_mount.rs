@@ -29,7 +29,9 @@ pub struct ArchiveMounts {
     directory: PathBuf,
     /// The innermost mount point above the directory.
     point: PathBuf,
-    /// The configured mount point of the archive's file system. It differs from `point` if that is a bind mount.
+    /// The directory that bind mounts or FUSE show at `directory`, or else that one itself.
+    source: PathBuf,
+    /// The innermost configured mount point above `source`.
     storage_point: Option<PathBuf>,
 }
 
@@ -54,7 +56,7 @@ impl ArchiveMounts {
         }
 
         let path = if root.is_relative() { root.to_owned() } else { directory.clone() };
-        Self { path, directory, point, storage_point: mount.map(|mount| mount.point) }
+        Self { path, directory, point, source, storage_point: mount.map(|mount| mount.point) }
     }
 
     /// This can hang like any call to the archive.
@@ -73,12 +75,15 @@ impl ArchiveMounts {
             return Err(NotMounted(self.point.clone()));
         }
 
-        // A bind mount, such as that of a sandbox, can show the directory that the missing mount should cover.
-        if let Some(point) = &self.storage_point
-            && let Some(covered) = point.parent().and_then(holding)
-            && covered.device == holder.device
-            && holder.path_on_device(&self.directory).starts_with(covered.path_on_device(point))
-        {
+        let Some(point) = &self.storage_point else { return Ok(()) };
+        let lacks_source = holding(&self.source).is_some_and(|mount| !mount.point.starts_with(point));
+
+        // A bind mount that came too early, or that of a sandbox, shows a directory which a mount should cover.
+        let shows_covered_directory = point.ancestors().skip(1).filter_map(&holding).any(|covered| {
+            covered.device == holder.device
+                && holder.path_on_device(&self.directory).starts_with(covered.path_on_device(point))
+        });
+        if lacks_source || shows_covered_directory {
             return Err(NotMounted(point.clone()));
         }
         Ok(())
@@ -181,13 +186,17 @@ mod tests {
 
     #[test]
     fn a_bind_mount_must_show_the_mount_of_its_source() {
-        let fstab = "nas:/ /nas nfs\n/nas/hsm /archive none bind\n/self /self none bind\n";
+        let fstab = "nas:/ /nas nfs\n/nas/hsm /archive none bind\n/self /self none bind\n\
+                     /nas /view fuse.bindfs\nb:/ /nas/b nfs\n/nas/b /deep none bind\n";
         let (nas, early) = ("0:9 / /nas nfs", "8:0 /nas/hsm /archive xfs");
         for (root, mounted, expected) in [
             ("/archive/1", &[early][..], Some("/nas")),
             ("/archive/1", &[early, nas], Some("/nas")),
             ("/archive/1", &[nas], Some("/archive")),
             ("/archive/1", &[nas, "0:9 /hsm /archive nfs"], None),
+            ("/deep", &["8:0 /nas/b /deep xfs", nas, "0:7 / /nas/b nfs"], Some("/nas/b")),
+            ("/view", &["0:5 / /view fuse"], Some("/nas")),
+            ("/view", &[nas, "0:5 / /view fuse"], None),
             ("/self", &["8:0 /self /self xfs"], None),
         ] {
             assert_eq!(missing(root, fstab, mounted).as_deref(), expected, "{mounted:?}");
@@ -230,7 +239,13 @@ mod tests {
         // A copytool would create the missing directories.
         for path in ["src", "src/missing/1"].map(PathBuf::from) {
             let directory = resolved(&path);
-            let archive = ArchiveMounts { path, point: directory.clone(), directory, storage_point: None };
+            let archive = ArchiveMounts {
+                path,
+                point: directory.clone(),
+                source: directory.clone(),
+                directory,
+                storage_point: None,
+            };
             assert!(archive.check().is_err());
         }
     }

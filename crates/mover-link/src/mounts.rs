@@ -76,7 +76,7 @@ pub(crate) fn parse_mountinfo(table: &[u8]) -> Vec<Mount> {
 #[derive(Debug)]
 pub(crate) struct ConfiguredMount {
     pub point: PathBuf,
-    /// The directory that a bind mount shows.
+    /// The directory that a bind mount shows, or a FUSE file system such as bindfs.
     pub bind_source: Option<PathBuf>,
 }
 
@@ -87,7 +87,8 @@ impl ConfiguredMount {
             return None;
         }
         let is_bind = options.split(',').chain([kind.as_str()]).any(|word| matches!(word, "bind" | "rbind"));
-        Some(Self { point: point.into(), bind_source: if is_bind { Some(source.into()) } else { None } })
+        let is_view = is_bind || (kind.starts_with("fuse") && source.starts_with('/'));
+        Some(Self { point: point.into(), bind_source: if is_view { Some(source.into()) } else { None } })
     }
 }
 
