@@ -33,16 +33,17 @@ impl Engine {
         self.keep_marks_of_unmounted_resources(old_config);
 
         for old in former {
-            // After a mere stop, a new target is more likely to be a replacement, which must start.
-            let successors = if old.flags.unmanaged || old.flags.maintenance_until.is_some() {
-                self.possible_successors(&old, old_config)
+            if let Some(new) = self.successor_of(&old).cloned() {
+                self.apply_decisions(&old.flags, &new);
             } else {
-                Vec::from_iter(self.successor_of(&old).cloned())
-            };
-            if successors.is_empty() {
-                continue;
+                // A stop would keep an unrelated target down, or even unmount it.
+                let hands_off = GroupFlags { stopped: false, ..old.flags.clone() };
+                let possible = self.possible_successors(&old, old_config);
+                if possible.is_empty() || hands_off == GroupFlags::default() {
+                    continue;
+                }
+                possible.iter().for_each(|new| self.apply_decisions(&hands_off, new));
             }
-            successors.iter().for_each(|new| self.apply_decisions(&old.flags, new));
 
             // A later resource with one of the old names must not inherit the decisions.
             if !self.config.groups.contains_key(&old.group) && self.state.groups.contains_key(&old.group) {
@@ -143,24 +144,26 @@ impl Engine {
         namesake.chain(self.config.resources.values()).map(AsRef::as_ref).find(is_successor)
     }
 
-    /// Like [`Self::successor_of`], but also covers a device that has got another name. Nothing then identifies the
-    /// successor, so it can be any target that this change of the configuration adds on the same hosts.
+    /// Like [`Self::successor_of`], but also covers a device that has got another name. Unless the resource keeps its
+    /// name and mount point, its successor can then be any target on the same hosts whose definition is new.
     fn possible_successors(&self, old: &FormerResource, old_config: Option<&Config>) -> Vec<Resource> {
-        let namesake = || self.config.resources.get(&old.spec.id).map(AsRef::as_ref);
-        if let Some(new) = self.successor_of(old).or_else(namesake) {
+        let namesake = self.config.resources.get(&old.spec.id).map(AsRef::as_ref);
+        let in_same_place =
+            namesake.filter(|new| storage::mountpoint(&new.spec) == storage::mountpoint(&old.spec));
+        if let Some(new) = self.successor_of(old).or(in_same_place) {
             return vec![new.clone()];
         }
-        if !storage::is_target(&old.spec)
-            || old_config.is_some_and(|config| !config.resources.contains_key(&old.spec.id))
-        {
+        let was_removed_earlier =
+            old_config.is_some_and(|config| !config.resources.contains_key(&old.spec.id));
+        if !storage::is_target(&old.spec) || was_removed_earlier {
             return Vec::new();
         }
 
-        let known: BTreeSet<_> =
-            self.state.candidates.values().flatten().map(|(_, stored)| &stored.spec.id).collect();
-        let is_added = |new: &&Resource| storage::is_target(&new.spec) && !known.contains(&new.spec.id);
-        let added = self.config.resources.values().map(AsRef::as_ref).filter(is_added);
-        added.filter(|new| self.shares_a_host(old, new)).cloned().collect()
+        let stored = self.state.candidates.values().flatten();
+        let known: BTreeSet<_> = stored.map(|(_, stored)| Resource::identify(&stored.spec)).collect();
+        let is_new = |new: &&Resource| storage::is_target(&new.spec) && !known.contains(&new.identity);
+        let new_targets = self.config.resources.values().map(AsRef::as_ref).filter(is_new);
+        new_targets.filter(|new| self.shares_a_host(old, new)).cloned().collect()
     }
 
     fn shares_a_host(&self, old: &FormerResource, new: &Resource) -> bool {

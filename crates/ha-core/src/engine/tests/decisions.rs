@@ -203,6 +203,10 @@ fn a_maintenance_covers_the_new_targets_if_its_own_loses_all_its_names() {
         harness.run(10 * MINUTE);
         let is_mounted = harness.is_on("mgs", "h0") || harness.is_on("mgs", "h1");
         assert_eq!(is_mounted, !is_covered, "{:?}", harness.log);
+
+        // The new target may be another one, so it inherits no stop.
+        harness.run(60 * MINUTE);
+        assert!(harness.is_on("mgs", "h0"), "{:?}", harness.log);
     }
 }
 
