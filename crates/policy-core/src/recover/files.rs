@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use lustreapi_sys::abi::HS_RELEASED;
 
 use super::directories::{self, Place, Places};
-use super::version::{self, Age, Preference};
+use super::version::{self, Age, Choice};
 use super::{Finding, Obstacle, Options, Outcome, Ports, Shortcoming, Source, finding};
 use crate::catalog::{CatalogEntry, SpecialFile};
 use crate::file::{Attributes, Entry, FileType};
@@ -168,20 +168,23 @@ impl Creator<'_> {
             shortcomings.insert(Shortcoming::NamesMissing);
         }
 
-        let chosen = match (file.file_type, entry.special) {
+        let choice = match (file.file_type, entry.special) {
             (FileType::File, _) => {
                 version::choose(self.ports.copies, entry.fid, file, self.options.preference)?
             }
             (FileType::Symlink, _) | (FileType::Special, Some(SpecialFile::Fifo | SpecialFile::Socket)) => {
-                None
+                Choice::default()
             }
             // Devices are not recreated, because a forged catalog could give a user access to a disk.
             _ => return Ok(Err(Obstacle::Device)),
         };
+        if choice.ignores_later_data {
+            shortcomings.insert(Shortcoming::UnverifiedCopy);
+        }
 
         // An empty file needs no copy, and must not get the data of an earlier version. So use a copy for it
         // only if the copy is known to be of the same or a newer version, or may be that of a rebind.
-        let chosen = chosen.filter(|(_, age)| match age {
+        let chosen = choice.copy.filter(|(_, age)| match age {
             Age::Same | Age::Newer => true,
             Age::Unknown => file.size > 0 || version::may_be_empty_placeholder(file),
             Age::Older => file.size > 0,
@@ -215,16 +218,6 @@ impl Creator<'_> {
                 }
             }
         };
-
-        let is_blank =
-            file.file_type == FileType::File && copy.as_ref().is_none_or(|copy| copy.holds_only_zeros);
-        if is_blank
-            && self.options.preference == Preference::Latest
-            && version::may_have_data_of_other_owner(self.ports.copies, entry.fid, file)?
-        {
-            shortcomings.insert(Shortcoming::UnverifiedCopy);
-        }
-
         let entry = CatalogEntry { attributes, special: entry.special, ..CatalogEntry::default() };
         Ok(Ok(Plan { entry, copy, shortcomings }))
     }

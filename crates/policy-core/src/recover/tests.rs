@@ -74,7 +74,7 @@ fn file(flags: u32) -> Attributes {
 }
 
 fn chosen(file: &Attributes, copies: &Copies, preference: Preference) -> Option<(i64, Age)> {
-    let (copy, age) = choose(copies, Fid::default(), file, preference).unwrap()?;
+    let (copy, age) = choose(copies, Fid::default(), file, preference).unwrap().copy?;
     Some((copy.stored.mtime.0, age))
 }
 
@@ -198,13 +198,21 @@ fn an_empty_placeholder_gets_the_copy_of_its_rebind_without_the_trash() {
 }
 
 #[test]
-fn a_rebound_copy_of_another_owner_is_noticed() {
-    for (second, uid, is_noticed) in [(200, 1234, true), (200, 0, false), (CATALOGED, 1234, false)] {
+fn a_rejected_copy_that_may_have_later_data_is_noticed() {
+    let empty = Attributes { size: 0, ..file(0) };
+    for (file, second, uid, is_noticed) in [
+        (file(ARCHIVED), 200, 1234, true),
+        (file(ARCHIVED), 200, 0, false),
+        (file(ARCHIVED), 50, 1234, false),
+        (file(ARCHIVED), CATALOGED, 1234, false),
+        (empty.clone(), 200, 1234, true),
+        (empty, 50, 0, true),
+    ] {
         let mut latest = copy(second);
         latest.stored.uid = uid;
-        let copies = Copies { latest: Some(latest), restorable: None };
-        let found = super::version::may_have_data_of_other_owner(&copies, Fid::default(), &file(ARCHIVED));
-        assert_eq!(found.unwrap(), is_noticed, "{second} {uid}");
+        let copies = Copies { latest: Some(latest), restorable: Some(copy(CATALOGED)) };
+        let choice = choose(&copies, Fid::default(), &file, Latest).unwrap();
+        assert_eq!(choice.ignores_later_data, is_noticed, "{} {second} {uid}", file.size);
     }
 }
 

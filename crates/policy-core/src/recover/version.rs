@@ -28,31 +28,61 @@ pub(super) enum Age {
     Unknown,
 }
 
+#[derive(Debug, Default)]
+pub(super) struct Choice {
+    pub copy: Option<(OldCopy, Age)>,
+    /// The latest copy under the FID was rejected, because it may be that of an unrelated file. But it may as well
+    /// hold this file's data, after a change of owner or a rebind.
+    pub ignores_later_data: bool,
+}
+
 /// Returns the best copy of the regular file `fid`, whose state in the catalog is `file`.
 pub(super) fn choose(
     copies: &dyn OldCopies,
     fid: Fid,
     file: &Attributes,
     preference: Preference,
-) -> Result<Option<(OldCopy, Age)>> {
-    let Some((copy, age)) = choose_by_fid(copies, fid, file, preference)? else { return Ok(None) };
+) -> Result<Choice> {
+    // Usually this is the only lookup.
+    let latest = if preference == Preference::OnlyOfCatalog { None } else { copies.latest(fid, file)? };
+    let copy = choose_by_fid(copies, fid, file, latest.clone(), preference)?;
+    let copy = copy.and_then(|(copy, age)| check_file_system(copy, age, file));
+
+    let chosen = copy.as_ref().map(|(copy, _)| copy);
+    let ignores_later_data = preference == Preference::Latest
+        && latest.is_some_and(|latest| may_have_later_data(&latest, chosen, file));
+    Ok(Choice { copy, ignores_later_data })
+}
+
+fn check_file_system(copy: OldCopy, age: Age, file: &Attributes) -> Option<(OldCopy, Age)> {
     if !copy.is_of_unknown_file_system || has_size_and_mtime_of(copy.stored, file) {
-        return Ok(Some((copy, age)));
+        return Some((copy, age));
     }
 
     // Only the FID suggests that this is another version of the file. Its owner may check it, but must not
     // get the data of another user.
-    Ok(if copy.stored.uid == file.uid { Some((copy, Age::Unknown)) } else { None })
+    if copy.stored.uid == file.uid { Some((copy, Age::Unknown)) } else { None }
+}
+
+fn may_have_later_data(latest: &OldCopy, chosen: Option<&OldCopy>, file: &Attributes) -> bool {
+    if chosen.is_some_and(|chosen| chosen.stored == latest.stored)
+        || has_referenced_content(latest.stored, file)
+    {
+        return false;
+    }
+
+    // A rebind can give a placeholder a copy of any age.
+    let may_be_placeholder = file.size == 0 || chosen.is_some_and(|chosen| chosen.holds_only_zeros);
+    if may_be_placeholder { latest.stored.size > 0 } else { is_newer(latest.stored, file) }
 }
 
 fn choose_by_fid(
     copies: &dyn OldCopies,
     fid: Fid,
     file: &Attributes,
+    latest: Option<OldCopy>,
     preference: Preference,
 ) -> Result<Option<(OldCopy, Age)>> {
-    // Usually this is the only lookup.
-    let latest = if preference == Preference::OnlyOfCatalog { None } else { copies.latest(fid, file)? };
     if !file.hsm.has(HS_ARCHIVED) && file.reference.is_none() && file.origin().is_none() {
         return Ok(latest.and_then(|copy| judge_first_copy(copy, file)));
     }
@@ -121,22 +151,6 @@ fn choose_by_fid(
 /// released file, but the file can have been archived and released after the catalog.
 pub(super) fn may_be_empty_placeholder(file: &Attributes) -> bool {
     file.size == 0 && (file.hsm.has_current_copy() || file.reference.is_some())
-}
-
-/// Returns whether a rebind may have given a placeholder the copy of another user's file. [`choose`] rejects such a copy,
-/// because it may as well belong to an unrelated file with the same FID.
-pub(super) fn may_have_data_of_other_owner(
-    copies: &dyn OldCopies,
-    fid: Fid,
-    file: &Attributes,
-) -> Result<bool> {
-    if !file.hsm.may_have_copy() {
-        return Ok(false);
-    }
-    Ok(copies.latest(fid, file)?.is_some_and(|copy| {
-        let has_data = copy.stored.size > 0 && !copy.holds_only_zeros;
-        has_data && copy.stored.uid != file.uid && !has_referenced_content(copy.stored, file)
-    }))
 }
 
 /// Decides whether to use a copy for a file that was not yet archived when the catalog was written.
