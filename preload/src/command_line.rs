@@ -12,8 +12,8 @@ pub(crate) struct Options {
     pub hsm_root: Option<PathBuf>,
     /// The copytool reports success without doing anything.
     pub dry_run: bool,
-    /// The chunk size is 0, so `lhsmtool_posix` copies no data, and reports success (`ct_copy_data`).
-    pub has_empty_chunks: bool,
+    /// With this chunk size, `lhsmtool_posix` may copy no data, and report success.
+    pub has_bad_chunk_size: bool,
 }
 
 impl Options {
@@ -43,12 +43,23 @@ impl Options {
                 options.hsm_root = Some(OsStr::from_bytes(root).into());
             }
             if let Some(size) = value_of(["--chunk-size", "--chunk_size"], b'c') {
-                options.has_empty_chunks =
-                    String::from_utf8_lossy(size).trim_end_matches(char::is_alphabetic).parse() == Ok(0.0);
+                // For another copytool, `-c` can name a file.
+                let is_size = !size.iter().any(|byte| b"/.".contains(byte))
+                    || size.first().is_some_and(u8::is_ascii_digit);
+                options.has_bad_chunk_size = is_size && !is_usable_chunk_size(&String::from_utf8_lossy(size));
             }
         }
         options
     }
+}
+
+/// `ct_copy_data` keeps the size in an `int`, and takes a read of 0 bytes for the end of the file. The default unit is
+/// MiB, and `llapi_parse_size` reads a missing number as 0.
+fn is_usable_chunk_size(size: &str) -> bool {
+    let number = size.trim_end_matches(char::is_alphabetic);
+    let unit = size[number.len()..].chars().next().map_or('m', |unit| unit.to_ascii_lowercase());
+    let (Ok(number), Some(power)) = (number.parse::<f64>(), "bkmg".find(unit)) else { return false };
+    (1.0..=f64::from(i32::MAX)).contains(&(number * f64::from(1 << (10 * power))))
 }
 
 /// Returns the rest of an argument that has the option `letter`.
@@ -77,15 +88,14 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_size_of_zero_is_found() {
-        for (arguments, is_zero) in [
-            ("--chunk-size 0", true),
-            ("--chunk_size=0M", true),
-            ("-vc0", true),
-            ("-c 0 -c 0.5", false),
-            ("-c /etc/0", false),
-        ] {
-            assert_eq!(parse(arguments).has_empty_chunks, is_zero, "{arguments}");
+    fn a_chunk_size_must_fit_an_int() {
+        for bad in
+            ["--chunk-size 0", "--chunk_size=", "--chunk-size M", "-vc0x0", "-c 4096", "-c 2G", "-c 0.1b"]
+        {
+            assert!(parse(bad).has_bad_chunk_size, "{bad}");
+        }
+        for good in ["-c 0 -c 0.5", "--chunk-size 2047", "-c 1G", "-c 4096k", "-c /etc/0", "-c tool.conf"] {
+            assert!(!parse(good).has_bad_chunk_size, "{good}");
         }
     }
 

@@ -95,8 +95,11 @@ fn checked_archive() -> Result<Option<ArchiveMounts>, c_int> {
     if options.dry_run {
         return Err(refuse(&"with --dry-run, it would mark files as archived without a copy", libc::EINVAL));
     }
-    if options.has_empty_chunks {
-        return Err(refuse(&"with --chunk-size 0, it would write empty copies", libc::EINVAL));
+    if options.has_bad_chunk_size {
+        return Err(refuse(
+            &"--chunk-size must be above 0 and below 2048 (MiB), or its copies can be empty",
+            libc::EINVAL,
+        ));
     }
 
     let archive = options.hsm_root.as_deref().map(ArchiveMounts::of);
