@@ -1,11 +1,14 @@
 //! Ends an attempt, and decides which result the MDT and the daemon get.
 
 use std::ffi::c_int;
+use std::fs::File;
+use std::os::fd::FromRawFd;
 
 use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
 };
+use coordinatool_mover_link::guards::commit_restore;
 use lustreapi_sys::abi::{self, hsm_extent};
 
 use crate::attempts::{self, Attempt};
@@ -13,7 +16,7 @@ use crate::engine::{self, NameLookup};
 use crate::real::Hcp;
 use crate::record::{Kind, Record};
 use crate::restore_size::{self, Mismatch};
-use crate::{archive_error, clock, guards, log, ost_outage, record, restore_progress};
+use crate::{archive_error, clock, guards, log, ost_outage, real, record, restore_progress};
 
 /// A cookie that matches no request. MDTs count cookies up from the current Unix time in seconds.
 const NO_COOKIE: u64 = u64::MAX;
@@ -37,9 +40,10 @@ pub(crate) unsafe fn end(
     let _call = handle.enter();
 
     let is_cancel = attempt.action == abi::HSMA_CANCEL;
+    let is_restored = attempt.action == abi::HSMA_RESTORE && errval == 0 && !handle.is_unregistered();
     // SAFETY: `hcp` comes from the real begin and has not been freed.
-    let has_wrong_size =
-        errval == 0 && !handle.is_unregistered() && unsafe { restored_wrong_size(attempt, hcp) };
+    let volatile = if is_restored { unsafe { volatile_file(hcp) } } else { None };
+    let has_wrong_size = volatile.as_ref().is_some_and(|volatile| restored_wrong_size(attempt, volatile));
     let errval = match errval {
         // A cancel shares its cookie with the cancelled request, so the MDT would treat a successful
         // cancel as that request's success. It would then mark a file as archived that has no copy.
@@ -84,22 +88,34 @@ pub(crate) unsafe fn end(
         handle.shared.end_remove(&key);
     }
     handle.drive_connection(NameLookup::Deferred);
+
+    if let (Some(volatile), 0, 0) = (&volatile, errval, rc)
+        && let Err(error) = commit_restore(volatile)
+    {
+        log::line(
+            Level::Warn,
+            &format!("restored {}, but cannot make the MDT commit that at once: {error}", key.fid),
+        );
+    }
     if has_wrong_size { -libc::EBADMSG } else { rc }
 }
 
-/// Returns whether an attempt is a restore that did not write the file's size at release, and logs the
-/// sizes if so.
+/// Returns the file that has received the data of a restore.
 ///
 /// # Safety
 ///
-/// `hcp` must be the live action handle of `attempt`.
-unsafe fn restored_wrong_size(attempt: &Attempt, hcp: *const Hcp) -> bool {
-    if attempt.action != abi::HSMA_RESTORE {
-        return false;
-    }
+/// `hcp` must be a live restore action from the real begin.
+unsafe fn volatile_file(hcp: *const Hcp) -> Option<File> {
+    // SAFETY: the caller passes a live action.
+    let fd = unsafe { real::action_fd()?(hcp) };
+    // SAFETY: liblustreapi returns a duplicate, which its caller has to close.
+    if fd < 0 { None } else { Some(unsafe { File::from_raw_fd(fd) }) }
+}
+
+/// Returns whether a restore did not write the file's size at release, and logs the sizes if so.
+fn restored_wrong_size(attempt: &Attempt, volatile: &File) -> bool {
     let fid = attempt.key.fid;
-    // SAFETY: the caller passes a live action, and it is a restore.
-    let mismatch = unsafe { restore_size::mismatch(attempt.handle, fid, hcp) };
+    let mismatch = restore_size::mismatch(attempt.handle, fid, volatile);
     let Some(Mismatch { released_bytes, restored_bytes }) = mismatch else { return false };
     let text = format!(
         "restore of {fid} failed: the copy has {restored_bytes} bytes, but the file had {released_bytes} \

@@ -11,13 +11,12 @@
 //! cache while Lustre regards it as released.
 
 use std::fs::File;
-use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::fd::AsRawFd;
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::xattr::{SOM_BYTES, strict_size};
 
 use crate::handle::Handle;
-use crate::real::{self, Hcp};
 
 /// Has a directory for each Lustre mount (lproc_llite.c `lprocfs_llite_obd_vars`).
 const CLIENT_PARAMETERS: &str = "/sys/kernel/debug/lustre/llite";
@@ -33,19 +32,7 @@ pub(crate) struct Mismatch {
 
 /// Returns the sizes if the restored data does not have the size of the file at its release. Returns `None`
 /// otherwise, or if a size is unknown.
-///
-/// # Safety
-///
-/// `hcp` must be a live restore action from the real begin.
-pub(crate) unsafe fn mismatch(handle: &Handle, fid: Fid, hcp: *const Hcp) -> Option<Mismatch> {
-    let action_fd = real::action_fd()?;
-    // SAFETY: the caller passes a live action.
-    let fd = unsafe { action_fd(hcp) };
-    if fd < 0 {
-        return None;
-    }
-    // SAFETY: liblustreapi returns a duplicate, which its caller has to close.
-    let volatile = unsafe { File::from_raw_fd(fd) };
+pub(crate) fn mismatch(handle: &Handle, fid: Fid, volatile: &File) -> Option<Mismatch> {
     let restored_bytes = volatile.metadata().ok()?.len();
     let released_bytes = size_at_release(handle, fid)?;
     if restored_bytes == released_bytes || (restored_bytes > released_bytes && has_writable_cache()) {

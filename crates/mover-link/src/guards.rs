@@ -1,6 +1,7 @@
 //! The checks at the beginning and the end of a request that keep races between requests from losing data.
 //! `coordinatool-mover` and the preload library both make them.
 
+use std::fs::File;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -152,6 +153,20 @@ impl SearchBudget {
         self.paid_at.fetch_max(start.0, Ordering::Relaxed);
         self.paid_at.fetch_add(cost.as_nanos() as u64, Ordering::Relaxed);
     }
+}
+
+/// Makes the MDT commit a restore that it has just accepted. `volatile` is the file that has held the data.
+///
+/// Clients cannot replay the completion (`mdt_hsm_update_request_state` no longer finds the request). After a crash
+/// of the MDT, the file would be released again, without what users have written since. Their own `fsync` does not
+/// commit the restore, because the swap of the layouts does not change the file's version (`mdt_object_sync`).
+///
+/// This waits for the whole failover if the MDT crashes now. Report the restore to the daemon first, so that it takes
+/// the MDT's next delivery for a new request.
+pub fn commit_restore(volatile: &File) -> io::Result<()> {
+    // The MDT commits in order, and syncs a file only if its last change is not committed yet.
+    volatile.set_permissions(volatile.metadata()?.permissions())?;
+    volatile.sync_all()
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ pub trait OpenFile: Xattrs + HsmFile + Sync {
 }
 
 /// The nameless file that receives the data of a restore.
-pub trait VolatileFile: Sync {
+pub trait VolatileFile: Send + Sync {
     fn data(&self) -> &File;
 
     /// Makes the data durable, and applies the times of the released file.

@@ -9,6 +9,7 @@ mod restore;
 mod retry;
 
 use std::io;
+use std::sync::OnceLock;
 
 use coordinatool_archive::{Archive, ColdCopy, Error, Metadata, Result};
 use coordinatool_base::time::Mono;
@@ -51,11 +52,20 @@ pub struct Worker<'a, P: MoverProcess> {
     lustre: &'a P::Lustre,
     item: &'a ActionItem,
     started_at: Mono,
+    /// The volatile file of a restore that the MDT has accepted.
+    restored: OnceLock<VolatileOf<P>>,
 }
 
 impl<'a, P: MoverProcess> Worker<'a, P> {
     pub fn new(process: &'a P, attempt: &'a Attempt) -> Self {
-        Self { process, attempt, lustre: process.lustre(), item: &attempt.item, started_at: process.now() }
+        Self {
+            process,
+            attempt,
+            lustre: process.lustre(),
+            item: &attempt.item,
+            started_at: process.now(),
+            restored: OnceLock::new(),
+        }
     }
 
     pub fn run(&self) -> AttemptEnd {

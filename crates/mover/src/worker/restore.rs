@@ -6,6 +6,7 @@ use coordinatool_archive::{
 };
 use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::recall;
+use coordinatool_mover_link::guards;
 
 use super::retry::NO_ACTIVE_OST;
 use super::{
@@ -31,7 +32,22 @@ impl<P: MoverProcess> Worker<'_, P> {
         if self.may_have_lost_cookie() {
             let _ = self.query_mdt();
         }
-        Ok(self.lustre.end_restore(self.item, &volatile))
+        let reply = self.lustre.end_restore(self.item, &volatile);
+        if reply.is_ok() {
+            _ = self.restored.set(volatile);
+        }
+        Ok(reply)
+    }
+
+    /// Call this after reporting the result of [`Self::run`]. Does nothing unless a restore has succeeded.
+    pub(crate) fn commit_restore(&self) {
+        if let Some(Err(error)) = self.restored.get().map(|volatile| guards::commit_restore(volatile.data()))
+        {
+            tracing::warn!(
+                "restored {}, but cannot make the MDT commit that at once: {error}",
+                self.item.fid
+            );
+        }
     }
 
     /// Starts the recall of a cold copy if the request carries the coordinator's permit. The permit shows
