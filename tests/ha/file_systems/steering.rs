@@ -92,3 +92,17 @@ fn a_first_mount_that_was_cancelled_is_made_again() {
     cluster.mount_client("fs");
     assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
 }
+
+#[test]
+fn a_new_file_system_starts_although_its_predecessor_was_stopped() {
+    let (mut cluster, _) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    cluster.run_client("fs stop fs -y");
+    std::fs::remove_file(cluster.directory().join("ha.d/fs.yaml")).unwrap();
+    cluster.run_client("reload -y");
+
+    let disks = [cluster.add_disk(1, ON_H0), cluster.add_disk(1, ON_H1)];
+    cluster.write_file_system("fs", &[("MDT0000", &disks[0]), ("OST0000", &disks[1])]);
+    let command = begin(&cluster, "file-systems/fs/create");
+    finish(&mut cluster, command);
+    wait_mounted(&cluster, "fs-OST0000", "h1");
+}

@@ -54,7 +54,7 @@ impl View<'_> {
 
     /// Returns the records that let a resource and its ancestors run. Starting the root starts the whole
     /// group.
-    fn flags_for_start(&self, group: &Group, resource: &Resource) -> Vec<Record> {
+    pub(in crate::engine) fn flags_for_start(&self, group: &Group, resource: &Resource) -> Vec<Record> {
         let flags = self.group_flags(&group.id);
         let was_group_stopped = flags.stopped;
         let mut records = vec![Record::GroupFlags {

@@ -67,6 +67,7 @@ impl Engine {
         // pool is already imported. A pool has no serial, so its name is stored instead.
         self.record_event(context.now, EventKind::InService, name, Some(&importer), None);
         self.record_job(JobRecord::InService { target: pool_key(name), serial: name.to_owned() });
+        self.forget_earlier_stop(&name.into());
         self.update_held_groups(context.now);
         self.schedule_job_pass(context.now);
         Err(JobHalt::Waits(JobWait::PoolStarting))
