@@ -12,6 +12,8 @@ from watch import on_all_users
 from workload import ArchiveUser, User
 
 CONFIGURATION = "/etc/coordinatool.conf"
+# `ctool setup` gives a mover this file if its host also runs the HSM daemon.
+MOVER_CONFIGURATION = "/etc/coordinatool/mover.conf"
 # As in site-settings.yaml.
 ARCHIVE_IDS = {Area.NATIVE: 1, Area.POSIX: 2}
 
@@ -71,8 +73,8 @@ class Recovery:
         for host in self.roles.hsm:
             self.hosts.run(host, f"systemctl disable --now {self.unit('coordinatool')}")
 
-    def append_settings(self, host: str, lines: list[str]) -> None:
-        self.hosts.run(host, f"printf '%s\\n' {shlex.join(lines)} >> {CONFIGURATION}")
+    def append_settings(self, host: str, file: str, lines: list[str]) -> None:
+        self.hosts.run(host, f"printf '%s\\n' {shlex.join(lines)} >> {file}")
 
     def configure_archives(self) -> None:
         """coordinatool-mover takes over from lhsmtool_posix, which cannot read an old archive."""
@@ -84,10 +86,12 @@ class Recovery:
             lines += [f"old_destination {number} {old}", f"destination {number} {new}"]
 
         for host in {*self.roles.movers, self.host}:
-            self.hosts.run(host, f"sed -i '/^destination /d' {CONFIGURATION}")
-            self.append_settings(host, lines)
+            existing = self.hosts.run(host, f"ls {CONFIGURATION} {MOVER_CONFIGURATION} || true")
+            for file in existing.split():
+                self.hosts.run(host, f"sed -i '/^destination /d' {file}")
+                self.append_settings(host, file, lines)
         for host in self.roles.hsm:
-            self.append_settings(host, [f"redis_namespace {self.suffix}"])
+            self.append_settings(host, CONFIGURATION, [f"redis_namespace {self.suffix}"])
 
     def start_services(self) -> None:
         for host in self.roles.hsm:
