@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::config::{Config, Resource};
 use coordinatool_ha_model::protocol::ResourceSpec;
-use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::GroupFlags;
+use coordinatool_ha_model::state::{JobRecord, Record};
 use coordinatool_ha_model::storage::{self, StorageName};
 
 use super::machine::Engine;
@@ -32,9 +32,17 @@ impl Engine {
         former.extend(self.decisions_about_unconfigured_names());
         self.keep_marks_of_unmounted_resources(old_config);
 
+        let stopped_with_site = self.state.stopped_with_site.clone();
         for old in former {
             if let Some(new) = self.successor_of(&old).cloned() {
+                let was_stopped = self.view().group_flags(&new.group).stopped;
                 self.apply_decisions(&old.flags, &new);
+
+                // `ctool site start` ends only the stops of `ctool site shutdown`.
+                let has_inherited_stop = !was_stopped && self.view().group_flags(&new.group).stopped;
+                if has_inherited_stop && stopped_with_site.contains(&old.group) {
+                    self.state.record(Record::Job(JobRecord::StoppedWithSite { group: new.group }));
+                }
             } else {
                 // A stop would keep an unrelated target down, or even unmount it.
                 let hands_off = GroupFlags { stopped: false, ..old.flags.clone() };

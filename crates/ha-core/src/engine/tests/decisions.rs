@@ -156,6 +156,26 @@ fn the_maintenances_of_a_group_and_of_its_former_host_are_independent() {
 }
 
 #[test]
+fn a_group_that_is_renamed_during_a_site_shutdown_starts_with_the_site() {
+    use coordinatool_ha_model::jobs::order::JobOrder;
+
+    let except = vec!["h0".into(), "h1".into()];
+    let mut harness = Harness::new(config(TANK, &["tank"]));
+    harness.until("the pool runs", |harness| harness.is_on("tank", "h0"));
+    let order = Box::new(JobOrder::ShutDownSite { except: except.clone() });
+    harness.submit(Command::Jobs { order, config: None }).unwrap();
+    harness.run(MINUTE);
+
+    let renamed = config("{name: pool, kind: heartbeat/ZFS, parameters: {pool: tank}}", &["pool"]);
+    harness.submit(Command::Reload { config: Box::new(renamed) }).unwrap();
+    harness.run(MINUTE);
+    assert!(!harness.is_on("pool", "h0"));
+
+    harness.submit(Command::Jobs { order: Box::new(JobOrder::StartSite { except }), config: None }).unwrap();
+    harness.until("the pool runs again", |harness| harness.is_on("pool", "h0"));
+}
+
+#[test]
 fn the_maintenance_of_a_removed_host_can_be_ended() {
     let mut harness = Harness::new(config(TANK, &["tank"]));
     harness.until("the pool runs", |harness| harness.is_on("tank", "h0"));
