@@ -115,6 +115,18 @@ pub(crate) async fn device_of_target(root: &Root, resource: &ResourceSpec) -> Op
     tokio::task::spawn_blocking(find).await.ok()?
 }
 
+/// Returns whether the start of a target would fail, because Lustre's resource agent does not create its mount point.
+pub(crate) async fn lacks_mountpoint(root: &Root, resource: &ResourceSpec) -> bool {
+    let is_created = resource.parameters.get("make_mountpoint").is_some_and(|value| value == "true");
+    let Some(point) = storage::mountpoint(resource) else { return false };
+    if resource.kind != "lustre/Lustre" || is_created {
+        return false;
+    }
+
+    let (root, point) = (root.clone(), point.to_owned());
+    tokio::task::spawn_blocking(move || is_missing(&root, &point)).await.unwrap_or(false)
+}
+
 /// Returns false for the name of a dataset.
 fn is_missing(root: &Root, device: &str) -> bool {
     let path = path_of(device);
@@ -231,6 +243,10 @@ mod tests {
             let resource = ResourceSpec { id: "r".into(), kind: "lustre/Lustre".to_owned(), parameters };
             assert_eq!(in_use(&root, &resource).await.is_some(), expected, "{point}");
             assert_eq!(device_of_target(&root, &resource).await, Some(ProbeFact::NoDevice));
+
+            assert!(lacks_mountpoint(&root, &resource).await);
+            fs::create_dir_all(root.path(point)).unwrap();
+            assert!(!lacks_mountpoint(&root, &resource).await);
         }
 
         // The disk is back under a new node. If the old node exists too, it belongs to another disk.

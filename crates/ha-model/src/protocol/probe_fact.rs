@@ -9,7 +9,7 @@ use std::fmt;
 pub enum ProbeFact {
     /// The kernel's number for the block device of a target.
     Device(String),
-    /// The block device of a target does not exist on the host.
+    /// The block device or the mount point of a target does not exist on the host.
     NoDevice,
     /// The agent cannot write to its state directory, so it would refuse a start.
     UnwritableState,

@@ -72,7 +72,7 @@ impl View<'_> {
             return failure(&group.root, "the agent cannot write to its state directory");
         }
         if let Some(member) = group.members.iter().find(|member| self.lacks_device(member, location, host)) {
-            return failure(member, "its device does not exist");
+            return failure(member, "its device or its mount point does not exist");
         }
         self.bad_probe(group, host, |observed| observed.state == ObservedState::NotInstalled)
     }
