@@ -10,6 +10,7 @@ const FLAGS: &[u8] = b"hiMqrv";
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Options {
     pub hsm_root: Option<PathBuf>,
+    config: Option<PathBuf>,
     /// The copytool reports success without doing anything.
     pub dry_run: bool,
     /// With this chunk size, `lhsmtool_posix` may copy no data, and report success.
@@ -18,13 +19,19 @@ pub(crate) struct Options {
 
 impl Options {
     pub(crate) fn of_this_process() -> Self {
-        Self::parse(&std::fs::read("/proc/self/cmdline").unwrap_or_default())
+        let options = Self::parse(&std::fs::read("/proc/self/cmdline").unwrap_or_default());
+
+        // The file overrides the option.
+        let config = options.config.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
+        Self { hsm_root: config.as_deref().and_then(archive_path_in).or(options.hsm_root), ..options }
     }
 
     /// Like getopt_long(3), this accepts abbreviations, and the last value wins.
     fn parse(command_line: &[u8]) -> Self {
         let mut options = Self::default();
-        let mut arguments = command_line.split(|byte| *byte == 0).skip(1);
+        let mut arguments = command_line.split(|byte| *byte == 0);
+        let is_lhsmtool_posix =
+            String::from_utf8_lossy(arguments.next().unwrap_or_default()).contains("lhsmtool_posix");
 
         while let Some(argument) = arguments.next() {
             let mut parts = argument.splitn(2, |byte| *byte == b'=');
@@ -42,24 +49,47 @@ impl Options {
             if let Some(root) = value_of(["--hsm-root", "--hsm_root"], b'p') {
                 options.hsm_root = Some(OsStr::from_bytes(root).into());
             }
+
+            // These letters mean something else to other copytools.
+            if !is_lhsmtool_posix {
+                continue;
+            }
             if let Some(size) = value_of(["--chunk-size", "--chunk_size"], b'c') {
-                // For another copytool, `-c` can name a file.
-                let is_size = !size.iter().any(|byte| b"/.".contains(byte))
-                    || size.first().is_some_and(u8::is_ascii_digit);
-                options.has_bad_chunk_size = is_size && !is_usable_chunk_size(&String::from_utf8_lossy(size));
+                options.has_bad_chunk_size = !is_usable_chunk_size(&String::from_utf8_lossy(size));
+            }
+            if let Some(file) = value_of(["--config", "--config"], b'C') {
+                options.config = Some(OsStr::from_bytes(file).into());
             }
         }
         options
     }
 }
 
-/// `ct_copy_data` keeps the size in an `int`, and takes a read of 0 bytes for the end of the file. The default unit is
-/// MiB, and `llapi_parse_size` reads a missing number as 0.
+/// Reads `archive_path` from the YAML file of `--config` (`ct_config_archive_path`).
+fn archive_path_in(config: &str) -> Option<PathBuf> {
+    let mut settings = config.lines().filter_map(|line| line.split_once(':'));
+    let (_, value) = settings.find(|(key, _)| key.trim() == "archive_path")?;
+    let value = value.split(" #").next().unwrap_or_default();
+    Some(value.trim().trim_matches(['"', '\'']).into())
+}
+
+/// `ct_copy_data` keeps the size in an `int`, and takes a read of 0 bytes for the end of the file. The units are those
+/// of `llapi_parse_size`, which reads a missing number as 0.
 fn is_usable_chunk_size(size: &str) -> bool {
     let number = size.trim_end_matches(char::is_alphabetic);
-    let unit = size[number.len()..].chars().next().map_or('m', |unit| unit.to_ascii_lowercase());
-    let (Ok(number), Some(power)) = (number.parse::<f64>(), "bkmg".find(unit)) else { return false };
-    (1.0..=f64::from(i32::MAX)).contains(&(number * f64::from(1 << (10 * power))))
+    let unit_bytes = match size[number.len()..].chars().next().map(|unit| unit.to_ascii_lowercase()) {
+        Some('c') => 1,
+        Some('b') => 512,
+        Some('k') => 1 << 10,
+        Some('m') | None => 1 << 20,
+        Some('g') => 1 << 30,
+        Some(_) => return false,
+    };
+    let number = match number.strip_prefix("0x") {
+        Some(digits) => u32::from_str_radix(digits, 16).ok().map(f64::from),
+        None => number.parse().ok(),
+    };
+    number.is_some_and(|number| (1.0..=f64::from(i32::MAX)).contains(&(number * f64::from(unit_bytes))))
 }
 
 /// Returns the rest of an argument that has the option `letter`.
@@ -74,7 +104,7 @@ mod tests {
     use super::*;
 
     fn parse(arguments: &str) -> Options {
-        Options::parse(format!("tool {arguments} /mnt/lustre ").replace(' ', "\0").as_bytes())
+        Options::parse(format!("/sbin/lhsmtool_posix {arguments} /mnt/lustre ").replace(' ', "\0").as_bytes())
     }
 
     #[test]
@@ -89,13 +119,37 @@ mod tests {
 
     #[test]
     fn a_chunk_size_must_fit_an_int() {
-        for bad in
-            ["--chunk-size 0", "--chunk_size=", "--chunk-size M", "-vc0x0", "-c 4096", "-c 2G", "-c 0.1b"]
-        {
+        for bad in [
+            "--chunk-size 0",
+            "--chunk_size=",
+            "--chunk-size M",
+            "-vc0x0",
+            "-c 4096",
+            "-c 2G",
+            "-c 0.1c",
+            "-c .0",
+            "-c 8388608B",
+        ] {
             assert!(parse(bad).has_bad_chunk_size, "{bad}");
         }
-        for good in ["-c 0 -c 0.5", "--chunk-size 2047", "-c 1G", "-c 4096k", "-c /etc/0", "-c tool.conf"] {
+        for good in ["-c 0 -c 0.5", "--chunk-size 2047", "-c 1G", "-c 4096k", "-c 0x10", "-c 1048576c"] {
             assert!(!parse(good).has_bad_chunk_size, "{good}");
+        }
+    }
+
+    #[test]
+    fn the_options_of_another_copytool_are_not_judged() {
+        assert_eq!(Options::parse(b"lhsmd\0-config\0/etc/a\0-c\0b\0-C\0c"), Options::default());
+    }
+
+    #[test]
+    fn the_configuration_file_can_name_the_archive() {
+        assert_eq!(parse("-C /a --conf=/b").config, Some("/b".into()));
+        for text in [
+            "archive_format: v2\r\narchive_path: /my archive\r\n",
+            "#archive_path: /a\narchive_path : '/my archive' # new",
+        ] {
+            assert_eq!(archive_path_in(text), Some("/my archive".into()), "{text}");
         }
     }
 
