@@ -8,7 +8,7 @@ use coordinatool_archive::{
 use coordinatool_base::error::Result as TextResult;
 use coordinatool_destinations::{Locations, is_same_location};
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{ArchiveId, Attributes};
+use coordinatool_policy_core::file::{ArchiveId, Attributes, Hsm};
 use coordinatool_policy_core::ports::{Error, OldCopies, OldCopy, Result};
 use coordinatool_policy_lustre::version_of;
 use lustreapi_sys::abi::HS_DIRTY;
@@ -250,9 +250,17 @@ impl OldArchives {
 
 impl OldCopies for OldArchives {
     fn latest(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>> {
-        self.find(file, |OldArchive { owner, destinations }| {
+        let search = |OldArchive { owner, destinations }: &OldArchive| {
             Ok(destinations.latest_copy(*owner, fid)?.map(|copy| (*owner, copy)))
-        })
+        };
+        let own = self.find(file, search)?;
+        if own.is_some() || file.hsm.archive == ArchiveId::UNSPECIFIED || self.archives.len() < 2 {
+            return Ok(own);
+        }
+
+        // The file may have moved to another archive id after the catalog.
+        let hsm = Hsm { archive: ArchiveId::UNSPECIFIED, ..file.hsm };
+        self.find(&Attributes { hsm, ..file.clone() }, search)
     }
 
     fn restorable(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>> {
