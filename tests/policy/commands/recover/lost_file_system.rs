@@ -439,6 +439,33 @@ fn all_destinations_of_the_file_system_are_used() {
     }
 }
 
+#[test]
+fn a_file_that_has_moved_to_another_archive_after_the_catalog_is_recovered() {
+    let Some(lost) = start_testbed("recover-moved-lost") else { return };
+    let old = [1, 2].map(|id| lost.directory().join(format!("destination{id}")));
+    let mut settings = Settings::new();
+    for (id, directory) in (1..).zip(&old) {
+        fs::create_dir_all(directory.join(MARKER)).unwrap();
+        settings = settings.line(format!("destination {id} {}", directory.display()));
+    }
+    let site = Site::with_destinations(&lost, &settings, CATALOGS);
+    site.write(&[("file", "data")]);
+    site.run("file archive --wait --archive 1 file", 0);
+    site.engine.wait_for_catalogs();
+
+    let [from, to] = old.each_ref().map(|archive| harness::copy_path(archive, &site.fid("file")));
+    drop(site);
+    fs::create_dir_all(to.parent().unwrap()).unwrap();
+    fs::rename(from, to).unwrap();
+
+    let bed = Testbed::start("recover-moved-new");
+    let settings =
+        (1..).zip(&old).fold(Settings::new(), |settings, (id, old)| add_archive(settings, &bed, id, old));
+    let site = Site::with_destinations(&bed, &settings, CATALOGS);
+    site.recover(&format!("--from {} .", old[0].display()), 0);
+    assert_eq!(site.read("file"), "data");
+}
+
 fn add_archive(settings: Settings, bed: &Testbed, id: u32, old: &Path) -> Settings {
     let new = bed.directory().join(format!("destination{id}"));
     fs::create_dir_all(new.join(MARKER)).unwrap();
