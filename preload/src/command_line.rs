@@ -39,14 +39,14 @@ impl Options {
             let abbreviates = |option: &str| name.len() > 3 && option.as_bytes().starts_with(name);
             options.dry_run |= abbreviates("--dry-run");
 
-            let mut value_of = |long: [&str; 2], short: u8| {
-                if long.into_iter().any(abbreviates) {
+            let mut value_of = |long: &[&str], short: u8| {
+                if long.iter().copied().any(abbreviates) {
                     return value.or_else(|| arguments.next());
                 }
                 let rest = after_short_option(argument, short)?;
                 if rest.is_empty() { arguments.next() } else { Some(rest) }
             };
-            if let Some(root) = value_of(["--hsm-root", "--hsm_root"], b'p') {
+            if let Some(root) = value_of(&["--hsm-root", "--hsm_root"], b'p') {
                 options.hsm_root = Some(OsStr::from_bytes(root).into());
             }
 
@@ -54,10 +54,10 @@ impl Options {
             if !is_lhsmtool_posix {
                 continue;
             }
-            if let Some(size) = value_of(["--chunk-size", "--chunk_size"], b'c') {
+            if let Some(size) = value_of(&["--chunk-size", "--chunk_size"], b'c') {
                 options.has_bad_chunk_size = !is_usable_chunk_size(&String::from_utf8_lossy(size));
             }
-            if let Some(file) = value_of(["--config", "--config"], b'C') {
+            if let Some(file) = value_of(&["--config"], b'C') {
                 options.config = Some(OsStr::from_bytes(file).into());
             }
         }

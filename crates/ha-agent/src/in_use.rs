@@ -115,11 +115,15 @@ pub(crate) async fn device_of_target(root: &Root, resource: &ResourceSpec) -> Op
     tokio::task::spawn_blocking(find).await.ok()?
 }
 
+/// Returns whether this agent creates the resource's mount point before a start.
+pub(crate) fn wants_mountpoint_made(resource: &ResourceSpec) -> bool {
+    resource.parameters.get("make_mountpoint").is_some_and(|value| value == "true")
+}
+
 /// Returns whether the start of a target would fail, because Lustre's resource agent does not create its mount point.
 pub(crate) async fn lacks_mountpoint(root: &Root, resource: &ResourceSpec) -> bool {
-    let is_created = resource.parameters.get("make_mountpoint").is_some_and(|value| value == "true");
     let Some(point) = storage::mountpoint(resource) else { return false };
-    if resource.kind != "lustre/Lustre" || is_created {
+    if resource.kind != "lustre/Lustre" || wants_mountpoint_made(resource) {
         return false;
     }
 

@@ -468,7 +468,7 @@ fn why_stop_would_hang(root: &Root, operation: &Operation) -> Option<String> {
 /// Waits for a target's device and creates its mount point, if `make_mountpoint` is set. The host may have
 /// just booted, and may never have mounted this target.
 fn prepare_target(root: &Root, resource: &ResourceSpec) -> Result<(), MountpointError> {
-    if resource.parameters.get("make_mountpoint").is_none_or(|value| value != "true") {
+    if !in_use::wants_mountpoint_made(resource) {
         return Ok(());
     }
 
