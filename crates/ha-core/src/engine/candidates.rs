@@ -25,6 +25,7 @@ impl Engine {
     /// Updates hosts, resource definitions and candidates from the configuration and the stored state.
     /// Observed resource states are kept.
     pub(super) fn apply_configuration(&mut self, now: Now, old_config: Option<&Config>) {
+        self.mark_earlier_stops();
         self.keep_decisions_about_renamed_resources(old_config);
         self.configure_hosts(now);
         self.configure_resources();

@@ -25,6 +25,7 @@ mod commands;
 pub mod commit_gate;
 mod consequences;
 mod departures;
+mod earlier_stops;
 mod eligibility;
 mod epochs;
 pub mod event;

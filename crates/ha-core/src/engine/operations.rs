@@ -328,6 +328,7 @@ impl Engine {
         let observation = Observation { state, requested_at: sent.at, comment: comment.as_deref() };
         self.resources.observe(definition, host, observation, now);
 
+        self.settle_earlier_stop(definition);
         self.schedule_probe(now, definition, host);
         self.cancel_required_fencing_if_resolved(now, definition, host);
         self.drop_former_candidate_if_stopped(now, definition, host);

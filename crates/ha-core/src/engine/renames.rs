@@ -70,9 +70,11 @@ impl Engine {
             let group = GroupId::from(resource.as_str());
             let Some(old) = self.stored_resource(resource, group, GroupFlags::default()) else { continue };
 
-            for new in
-                self.possible_successors(&old, old_config).iter().filter(|new| new.spec.id != *resource)
-            {
+            let successors = match self.successor_of(&old) {
+                Some(new) => vec![new.clone()],
+                None => self.possible_successors(&old, old_config),
+            };
+            for new in successors.iter().filter(|new| new.spec.id != *resource) {
                 let renamed = Mark::Unmounted { host: host.clone(), resource: new.spec.id.clone() };
                 self.state.record(renamed.addition());
             }
@@ -152,13 +154,13 @@ impl Engine {
         namesake.chain(self.config.resources.values()).map(AsRef::as_ref).find(is_successor)
     }
 
-    /// Like [`Self::successor_of`], but also covers a device that has got another name. Unless the resource keeps its
+    /// If [`Self::successor_of`] finds nothing, the device may have got another name. Unless the resource keeps its
     /// name and mount point, its successor can then be any target on the same hosts whose definition is new.
     fn possible_successors(&self, old: &FormerResource, old_config: Option<&Config>) -> Vec<Resource> {
         let namesake = self.config.resources.get(&old.spec.id).map(AsRef::as_ref);
         let in_same_place =
             namesake.filter(|new| storage::mountpoint(&new.spec) == storage::mountpoint(&old.spec));
-        if let Some(new) = self.successor_of(old).or(in_same_place) {
+        if let Some(new) = in_same_place {
             return vec![new.clone()];
         }
         let was_removed_earlier =

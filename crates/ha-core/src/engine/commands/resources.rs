@@ -116,7 +116,7 @@ impl View<'_> {
             .is_some_and(|(_, one)| one.candidates.values().any(|observed| observed.may_be_active()));
         Ok(CommandPlan {
             consequences: vec![consequence],
-            records: vec![record],
+            records: [vec![record], self.renew_earlier_stops(&group)].concat(),
             goal: Goal::Down { group, resource: resource.spec.id.clone(), was_located },
             ..CommandPlan::new(EventKind::Stop, target)
         })

@@ -115,6 +115,9 @@ impl Engine {
     fn keep_stopped(&mut self, context: &JobContext, resource: &ResourceId) -> Result<bool, JobHalt> {
         let group = self.group_for_job(resource)?;
         let flags = self.view().group_flags(&group);
+        for record in self.view().renew_earlier_stops(&group) {
+            self.state.record(record);
+        }
 
         // The `stopped` flag of the group serves as the flag of its root. Any other resource is kept stopped
         // by its own flag, or by the flag of an ancestor.

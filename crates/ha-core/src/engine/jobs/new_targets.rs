@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::file_system::Role;
-use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_api::reasons::{JobFailure, JobWait};
 use coordinatool_ha_api::status::{HostState, Phase};
@@ -139,18 +139,6 @@ impl Engine {
         self.forget_earlier_stop(&target.resource);
         self.update_held_groups(context.now);
         self.schedule_job_pass(context.now);
-    }
-
-    /// A stop is stored by name, so that of an earlier file system would keep its successor from ever starting.
-    pub(super) fn forget_earlier_stop(&mut self, id: &ResourceId) {
-        let Some(resource) = self.config.resources.get(id) else { return };
-        let Some(group) = self.config.groups.get(&resource.group) else { return };
-        let view = self.view();
-        if view.group_flags(&group.id).stopped || self.state.stopped.contains(id) {
-            for record in view.flags_for_start(group, resource) {
-                self.state.record(record);
-            }
-        }
     }
 
     /// Returns `Ok` once a formatted target may register with the MGS.

@@ -231,6 +231,29 @@ fn a_maintenance_covers_the_new_targets_if_its_own_loses_all_its_names() {
 }
 
 #[test]
+fn a_stop_from_before_a_removal_holds_unless_the_pool_returns_imported() {
+    for (is_imported, is_stopped_again) in [(false, false), (true, false), (true, true)] {
+        let stop = || Command::Stop { target: "tank".into() };
+        let mut harness = after(config(TANK, &["tank"]), "tank", stop());
+        let without_pool = config("{name: base, kind: test/Service}", &["base"]);
+        harness.submit(Command::Reload { config: Box::new(without_pool) }).unwrap();
+        harness.run(MINUTE);
+
+        if is_imported {
+            harness.host("h0").active.insert("tank".into());
+        }
+        harness.submit(Command::Reload { config: Box::new(config(TANK, &["tank"])) }).unwrap();
+        if is_stopped_again {
+            harness.submit(stop()).unwrap();
+        }
+        harness.run(MINUTE);
+
+        assert_eq!(harness.is_on("tank", "h0"), is_imported && !is_stopped_again, "{:?}", harness.log);
+        assert!(!has_started_a_pool(&harness) && harness.stored.stopped.is_empty(), "{:?}", harness.log);
+    }
+}
+
+#[test]
 fn an_inherited_maintenance_survives_a_new_device_name_and_new_hosts() {
     let other_pool = config("{name: tank, kind: heartbeat/ZFS, parameters: {pool: other}}", &["tank"]);
     let mut other_hosts = config(TANK, &["tank"]);

@@ -10,6 +10,7 @@ use super::View;
 
 const UNMOUNTED: &str = "unmounted";
 const DROPPED_TARGET: &str = "dropped-target";
+const EARLIER_STOP: &str = "earlier-stop";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Mark {
@@ -17,6 +18,8 @@ pub(crate) enum Mark {
     Unmounted { host: HostId, resource: ResourceId },
     /// A manager has started with a configuration that lacks this target, and nobody has confirmed the change.
     DroppedTarget(ResourceId),
+    /// The resource was stopped before its name left the configuration, and no probe has found it since its return.
+    EarlierStop(ResourceId),
 }
 
 impl Mark {
@@ -24,6 +27,7 @@ impl Mark {
         match self {
             Self::Unmounted { host, resource } => format!("\t{UNMOUNTED}\t{host}\t{resource}").into(),
             Self::DroppedTarget(target) => format!("\t{DROPPED_TARGET}\t{target}").into(),
+            Self::EarlierStop(resource) => format!("\t{EARLIER_STOP}\t{resource}").into(),
         }
     }
 
@@ -34,6 +38,7 @@ impl Mark {
                 Some(Self::Unmounted { host: host.into(), resource: resource.into() })
             }
             [DROPPED_TARGET, target] => Some(Self::DroppedTarget(target.into())),
+            [EARLIER_STOP, resource] => Some(Self::EarlierStop(resource.into())),
             _ => None,
         }
     }
@@ -56,7 +61,7 @@ impl View<'_> {
     pub(crate) fn unmounted_on(&self, host: &HostId) -> impl Iterator<Item = ResourceId> {
         self.marks().filter_map(move |mark| match mark {
             Mark::Unmounted { host: marked, resource } if marked == *host => Some(resource),
-            Mark::Unmounted { .. } | Mark::DroppedTarget(_) => None,
+            _ => None,
         })
     }
 
@@ -64,7 +69,7 @@ impl View<'_> {
     pub(crate) fn dropped_targets(&self) -> impl Iterator<Item = ResourceId> {
         self.marks().filter_map(|mark| match mark {
             Mark::DroppedTarget(target) => Some(target),
-            Mark::Unmounted { .. } => None,
+            _ => None,
         })
     }
 
@@ -82,6 +87,7 @@ mod tests {
         for (stored, mark) in [
             ("\tunmounted\th1\ttank", Mark::Unmounted { host: "h1".into(), resource: "tank".into() }),
             ("\tdropped-target\tost0", Mark::DroppedTarget("ost0".into())),
+            ("\tearlier-stop\tost0", Mark::EarlierStop("ost0".into())),
         ] {
             assert_eq!(mark.stored_name().as_str(), stored);
             assert_eq!(Mark::parse(&stored.into()), Some(mark));
