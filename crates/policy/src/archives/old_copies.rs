@@ -217,16 +217,28 @@ impl OldArchives {
         search: impl Fn(&OldArchive) -> coordinatool_archive::Result<FoundCopy>,
     ) -> Result<Option<OldCopy>> {
         let id = file.hsm.archive;
-        let mut archives = Vec::new();
         if id == ArchiveId::UNSPECIFIED {
-            let candidates = self.archives.iter().filter(|(_, archive)| self.may_hold(archive, file));
-            archives.extend(candidates.map(|(id, archive)| (DEFAULT_ARCHIVE.max(*id), archive)));
-        } else {
-            let archive = self.archives.get(&id).or(self.archives.get(&ArchiveId::UNSPECIFIED));
-            let archive = archive.filter(|archive| self.may_hold(archive, file));
-            archives.push((id, archive.ok_or_else(|| no_destination(id))?));
+            return self.find_among(self.possible_archives(file), search);
         }
 
+        let archive = self.archive(id).filter(|archive| self.may_hold(archive, file));
+        self.find_among([(id, archive.ok_or_else(|| no_destination(id))?)], search)
+    }
+
+    fn archive(&self, id: ArchiveId) -> Option<&OldArchive> {
+        self.archives.get(&id).or(self.archives.get(&ArchiveId::UNSPECIFIED))
+    }
+
+    fn possible_archives(&self, file: &Attributes) -> impl Iterator<Item = (ArchiveId, &OldArchive)> {
+        let possible = self.archives.iter().filter(|(_, archive)| self.may_hold(archive, file));
+        possible.map(|(id, archive)| (DEFAULT_ARCHIVE.max(*id), archive))
+    }
+
+    fn find_among<'a>(
+        &self,
+        archives: impl IntoIterator<Item = (ArchiveId, &'a OldArchive)>,
+        search: impl Fn(&OldArchive) -> coordinatool_archive::Result<FoundCopy>,
+    ) -> Result<Option<OldCopy>> {
         for (id, archive) in archives {
             let Some((owner, copy)) = search(archive).map_err(archive_error)? else { continue };
 
@@ -254,13 +266,14 @@ impl OldCopies for OldArchives {
             Ok(destinations.latest_copy(*owner, fid)?.map(|copy| (*owner, copy)))
         };
         let own = self.find(file, search)?;
-        if own.is_some() || file.hsm.archive == ArchiveId::UNSPECIFIED || self.archives.len() < 2 {
+        if own.is_some() || file.hsm.archive == ArchiveId::UNSPECIFIED {
             return Ok(own);
         }
 
         // The file may have moved to another archive id after the catalog.
-        let hsm = Hsm { archive: ArchiveId::UNSPECIFIED, ..file.hsm };
-        self.find(&Attributes { hsm, ..file.clone() }, search)
+        let searched = self.archive(file.hsm.archive);
+        let is_searched = |archive| searched.is_some_and(|searched| std::ptr::eq(searched, archive));
+        self.find_among(self.possible_archives(file).filter(|(_, archive)| !is_searched(*archive)), search)
     }
 
     fn restorable(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>> {
