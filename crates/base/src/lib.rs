@@ -12,6 +12,7 @@ pub mod duration;
 pub mod error;
 pub mod host_name;
 pub mod json;
+pub mod mount_table;
 pub mod prometheus;
 pub mod size;
 pub mod sockets;

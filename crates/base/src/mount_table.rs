@@ -4,12 +4,11 @@
 //! The table is not text: any user with a FUSE mount can add a name that is not UTF-8. Read it as bytes.
 
 use std::ffi::OsString;
-use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 /// One line of the mount table.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountEntry {
     /// The mounted device, dataset or remote directory, as the kernel names it.
     pub source: OsString,
@@ -17,6 +16,10 @@ pub struct MountEntry {
     pub point: PathBuf,
     /// `MAJOR:MINOR`. `/proc/self/mounts` does not have it.
     pub device_number: Option<String>,
+    /// The mount's id, as in `/proc/self/fdinfo`. `/proc/self/mounts` does not have it.
+    pub id: Option<String>,
+    /// The directory of the device that the mount shows. `/proc/self/mounts` does not have it.
+    pub root: Option<PathBuf>,
     /// The file system type.
     pub kind: String,
     /// The options of the superblock, separated by commas. `/proc/self/mounts` adds those of the mount.
@@ -29,15 +32,22 @@ impl MountEntry {
     pub fn from_mountinfo(line: &[u8]) -> Option<Self> {
         // The line starts with the mount's id, its parent's id, the device, the root and the mount point.
         let mut fields = line.split(|byte| *byte == b' ');
-        let device_number = fields.nth(2)?;
-        let point = fields.nth(1)?;
+        let id = fields.next()?;
+        let device_number = fields.nth(1)?;
+        let root = fields.next()?;
+        let point = fields.next()?;
 
         // Any number of optional fields, such as `shared:5`, end with a lone `-`.
         fields.find(|field| *field == b"-")?;
         let kind = fields.next()?;
         let source = fields.next()?;
         let options = fields.next().unwrap_or_default();
-        Some(Self { device_number: Some(text(device_number)), ..Self::decode(source, point, kind, options) })
+        Some(Self {
+            device_number: Some(text(device_number)),
+            id: Some(text(id)),
+            root: Some(unescape(root).into()),
+            ..Self::decode(source, point, kind, options)
+        })
     }
 
     /// Parses a line of `/proc/self/mounts`. Returns `None` if it is malformed.
@@ -54,6 +64,8 @@ impl MountEntry {
             source: unescape(source),
             point: unescape(point).into(),
             device_number: None,
+            id: None,
+            root: None,
             kind: text(kind),
             options: text(options),
         }
@@ -63,11 +75,6 @@ impl MountEntry {
     pub fn has_option(&self, wanted: &str) -> bool {
         self.options.split(',').any(|option| option == wanted)
     }
-}
-
-/// Returns the mounts of this process. Unlike a call on a mount, this never waits for a file server.
-pub fn read() -> io::Result<Vec<MountEntry>> {
-    Ok(parse_mountinfo(&std::fs::read("/proc/self/mountinfo")?))
 }
 
 /// Parses the content of `/proc/self/mountinfo`, and skips malformed lines.
@@ -115,6 +122,8 @@ mod tests {
             source: "tank/ost#1".into(),
             point: "/mnt/ost - 1".into(),
             device_number: device_number.map(str::to_owned),
+            id: device_number.map(|_| "40".to_owned()),
+            root: device_number.map(|_| "/".into()),
             kind: "lustre".to_owned(),
             options: "ro,svname=a".to_owned(),
         };
@@ -167,10 +176,5 @@ mod tests {
     fn an_escaped_comma_does_not_start_an_option() {
         let mounts = parse_mounts(br"a /a lustre localflock,x=y\054flock 0 0");
         assert!(mounts[0].has_option("localflock") && !mounts[0].has_option("flock"));
-    }
-
-    #[test]
-    fn the_table_of_this_process_has_proc() {
-        assert!(read().unwrap().iter().any(|mount| mount.kind == "proc"));
     }
 }

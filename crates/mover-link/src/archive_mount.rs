@@ -7,7 +7,9 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::mounts::{self, ConfiguredMount, Mount};
+use coordinatool_base::mount_table::MountEntry;
+
+use crate::mounts::{self, ConfiguredMount, path_on_device};
 
 /// Ends a cycle of symbolic links.
 const MAX_COMPONENTS: usize = 4096;
@@ -41,7 +43,7 @@ impl ArchiveMounts {
         Self::among(root, mounts::configured(), &mounts::current())
     }
 
-    fn among(root: &Path, mut configured: Vec<ConfiguredMount>, current: &[Mount]) -> Self {
+    fn among(root: &Path, mut configured: Vec<ConfiguredMount>, current: &[MountEntry]) -> Self {
         let directory = resolved(root);
         let mut mount = take_mount_above(root, &mut configured, current);
         let points = current.iter().map(|mount| &mount.point).chain(mount.as_ref().map(|mount| &mount.point));
@@ -61,13 +63,26 @@ impl ArchiveMounts {
 
     /// This can hang like any call to the archive.
     pub fn check(&self) -> Result<(), NotMounted> {
-        // Without /proc, nothing shows the mounts.
-        if mounts::current().is_empty() { Ok(()) } else { self.check_with(mounts::holding) }
+        self.check_with(mounts::id_of_holder, mounts::current)
     }
 
-    /// The list of mounts cannot answer this, because it also has those that a later mount hides.
-    fn check_with(&self, holding: impl Fn(&Path) -> Option<Mount>) -> Result<(), NotMounted> {
-        let Some(holder) = holding(&self.path) else {
+    /// The table alone cannot answer this, because it also has the mounts that a later one hides.
+    fn check_with(
+        &self,
+        id_of_holder: impl Fn(&Path) -> Option<String>,
+        read_table: impl FnOnce() -> Vec<MountEntry>,
+    ) -> Result<(), NotMounted> {
+        // An archive that fails is mounted. The copytool meets the same error, and reports it.
+        let Some(holder_id) = id_of_holder(&self.path) else { return Ok(()) };
+        let source_id = self.storage_point.as_ref().and_then(|_| id_of_holder(&self.source));
+        let above_storage = self.storage_point.iter().flat_map(|point| point.ancestors().skip(1));
+        let covered_ids: Vec<_> = above_storage.filter_map(&id_of_holder).collect();
+
+        // Read the table last, because those calls can make an automounter add to it.
+        let table = read_table();
+        let mount = |id: &String| table.iter().find(|mount| mount.id.as_ref() == Some(id));
+
+        let Some(holder) = mount(&holder_id) else {
             // The mount table of a chroot lacks the root directory.
             return if self.point.parent().is_none() { Ok(()) } else { Err(NotMounted(self.point.clone())) };
         };
@@ -76,12 +91,13 @@ impl ArchiveMounts {
         }
 
         let Some(point) = &self.storage_point else { return Ok(()) };
-        let lacks_source = holding(&self.source).is_some_and(|mount| !mount.point.starts_with(point));
+        let lacks_source =
+            source_id.as_ref().and_then(mount).is_some_and(|source| !source.point.starts_with(point));
 
         // A bind mount that came too early, or that of a sandbox, shows a directory which a mount should cover.
-        let shows_covered_directory = point.ancestors().skip(1).filter_map(&holding).any(|covered| {
-            covered.device == holder.device
-                && holder.path_on_device(&self.directory).starts_with(covered.path_on_device(point))
+        let shows_covered_directory = covered_ids.iter().filter_map(mount).any(|covered| {
+            covered.device_number == holder.device_number
+                && path_on_device(holder, &self.directory).starts_with(path_on_device(covered, point))
         });
         if lacks_source || shows_covered_directory {
             return Err(NotMounted(point.clone()));
@@ -102,12 +118,12 @@ fn depth(path: &Path) -> usize {
 fn take_mount_above(
     path: &Path,
     configured: &mut Vec<ConfiguredMount>,
-    current: &[Mount],
+    current: &[MountEntry],
 ) -> Option<ConfiguredMount> {
     let directory = resolved(path);
     let could_hang = |other: &Path| {
         let is_on_the_way = directory.starts_with(other) || path.starts_with(other);
-        !is_on_the_way && current.iter().any(|mount| mount.point == other && !mount.is_local())
+        !is_on_the_way && current.iter().any(|mount| mount.point == other && !mounts::is_local(mount))
     };
     for mount in configured.iter_mut() {
         if let Some(point) = follow_links(&mount.point, could_hang) {
@@ -147,22 +163,27 @@ fn follow_links(path: &Path, could_hang: impl Fn(&Path) -> bool) -> Option<PathB
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_base::mount_table::parse_mountinfo;
+
     use super::*;
-    use crate::mounts::{parse_fstab, parse_mountinfo};
+    use crate::mounts::parse_fstab;
 
     /// Returns the mount point whose mount `root` lacks. Each of `mounted` has a device, the directory of that device, a
     /// mount point and a type, and hides those before it.
     fn missing(root: &str, fstab: &str, mounted: &[&str]) -> Option<String> {
-        let line = |mount: &&str| {
+        let line = |(id, mount): (usize, &&str)| {
             let (place, kind) = mount.rsplit_once(' ').unwrap();
-            format!("1 1 {place} rw - {kind} source rw\n")
+            format!("{id} 1 {place} rw - {kind} source rw\n")
         };
-        let table: String = ["8:0 / / xfs"].iter().chain(mounted).map(line).collect();
+        let table: String = ["8:0 / / xfs"].iter().chain(mounted).enumerate().map(line).collect();
         let current = parse_mountinfo(table.as_bytes());
 
         let archive = ArchiveMounts::among(root.as_ref(), parse_fstab(fstab.as_bytes()), &current);
-        let holding = |path: &Path| current.iter().rfind(|mount| path.starts_with(&mount.point)).cloned();
-        archive.check_with(holding).err().map(|NotMounted(point)| point.display().to_string())
+        let holding = |path: &Path| current.iter().rfind(|mount| path.starts_with(&mount.point))?.id.clone();
+        archive
+            .check_with(holding, || current.clone())
+            .err()
+            .map(|NotMounted(point)| point.display().to_string())
     }
 
     #[test]

@@ -1,9 +1,13 @@
 //! Reads the mounts that a host has, and those that it should have.
 
+use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
+use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+
+use coordinatool_base::mount_table::{MountEntry, parse_mountinfo, unescape};
 
 const FSTAB: &str = "/etc/fstab";
 /// The directories of the units that administrators and packages install (systemd.unit(5)).
@@ -18,58 +22,41 @@ const UNIT_DIRECTORIES: [&str; 5] = [
 /// The types of file systems that need no network.
 const LOCAL_KINDS: [&str; 8] = ["btrfs", "ext2", "ext3", "ext4", "overlay", "tmpfs", "xfs", "zfs"];
 
-/// The escapes of getmntent(3). The backslash comes last, so that it does not start another escape.
-const ESCAPES: [(&str, &str); 4] = [(r"\040", " "), (r"\011", "\t"), (r"\012", "\n"), (r"\134", r"\")];
-
-/// A mount that the host has.
-#[derive(Debug, Clone)]
-pub(crate) struct Mount {
-    id: String,
-    /// `MAJOR:MINOR`.
-    pub device: String,
-    /// The directory of the device that the mount shows.
-    root: PathBuf,
-    pub point: PathBuf,
-    kind: String,
+pub(crate) fn is_local(mount: &MountEntry) -> bool {
+    LOCAL_KINDS.contains(&mount.kind.as_str())
 }
 
-impl Mount {
-    pub(crate) fn is_local(&self) -> bool {
-        LOCAL_KINDS.contains(&self.kind.as_str())
-    }
-
-    /// Translates a path below the mount point.
-    pub(crate) fn path_on_device(&self, path: &Path) -> PathBuf {
-        self.root.join(path.strip_prefix(&self.point).unwrap_or(Path::new("")))
-    }
+/// Translates a path below the mount point.
+pub(crate) fn path_on_device(mount: &MountEntry, path: &Path) -> PathBuf {
+    let root = mount.root.as_deref().unwrap_or(Path::new("/"));
+    root.join(path.strip_prefix(&mount.point).unwrap_or(Path::new("")))
 }
 
-pub(crate) fn current() -> Vec<Mount> {
+/// Returns no mounts if `/proc` is missing.
+pub(crate) fn current() -> Vec<MountEntry> {
     parse_mountinfo(&fs::read("/proc/self/mountinfo").unwrap_or_default())
 }
 
-/// Returns the mount that holds a directory, or else its nearest ancestor that can be opened.
-pub(crate) fn holding(directory: &Path) -> Option<Mount> {
-    // This needs no permission for the directory, and makes an automounter mount it.
-    let open =
-        |path| OpenOptions::new().read(true).custom_flags(libc::O_PATH | libc::O_DIRECTORY).open(path).ok();
-    let opened = directory.ancestors().find_map(open)?;
+/// Returns the id of the mount that holds a directory, or that would hold it if it were created. Returns `None` if
+/// that is unknown, as when the file system fails with `ESTALE`.
+pub(crate) fn id_of_holder(directory: &Path) -> Option<String> {
+    for path in directory.ancestors() {
+        let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
 
-    // `statx` has the mount's id only since Linux 5.8, and proc_pid_fdinfo(5) since 3.15.
-    let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", opened.as_raw_fd())).ok()?;
-    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim();
-    current().into_iter().find(|mount| mount.id == id)
+        // This needs no permission for the directory, and makes an automounter mount it.
+        match OpenOptions::new().read(true).custom_flags(libc::O_PATH | libc::O_DIRECTORY).open(path) {
+            Ok(opened) => return mount_id(&opened),
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
+            Err(_) => return None,
+        }
+    }
+    None
 }
 
-/// Parses proc_pid_mountinfo(5). The parser of `coordinatool-system` would bring tokio into the copytool.
-pub(crate) fn parse_mountinfo(table: &[u8]) -> Vec<Mount> {
-    let parse_line = |line: &str| {
-        let (place, file_system) = line.split_once(" - ")?;
-        let [id, _, device, root, point] = first_fields(place);
-        let [kind] = first_fields(file_system);
-        Some(Mount { id, device, root: root.into(), point: point.into(), kind })
-    };
-    String::from_utf8_lossy(table).lines().filter_map(parse_line).collect()
+/// `statx` has the mount's id only since Linux 5.8, and proc_pid_fdinfo(5) since 3.15.
+fn mount_id(file: &fs::File) -> Option<String> {
+    let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd())).ok()?;
+    Some(info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim().to_owned())
 }
 
 /// A mount that the host should have.
@@ -82,13 +69,16 @@ pub(crate) struct ConfiguredMount {
 
 impl ConfiguredMount {
     /// Returns `None` for an entry that cannot hold an archive, such as swap or the optional `tmp.mount` of systemd.
-    fn new([source, point, kind, options]: [String; 4]) -> Option<Self> {
-        if !point.starts_with('/') || kind == "tmpfs" {
+    fn new([source, point, kind, options]: [OsString; 4]) -> Option<Self> {
+        let (source, point) = (PathBuf::from(source), PathBuf::from(point));
+        let (kind, options) = (kind.to_string_lossy(), options.to_string_lossy());
+        if !point.is_absolute() || kind == "tmpfs" {
             return None;
         }
-        let is_bind = options.split(',').chain([kind.as_str()]).any(|word| matches!(word, "bind" | "rbind"));
-        let is_view = is_bind || (kind.starts_with("fuse") && source.starts_with('/'));
-        Some(Self { point: point.into(), bind_source: if is_view { Some(source.into()) } else { None } })
+
+        let is_bind = options.split(',').chain([&*kind]).any(|word| matches!(word, "bind" | "rbind"));
+        let is_view = is_bind || (kind.starts_with("fuse") && source.is_absolute());
+        Some(Self { point, bind_source: if is_view { Some(source) } else { None } })
     }
 }
 
@@ -107,19 +97,15 @@ fn units_in(directory: &Path) -> Vec<ConfiguredMount> {
 }
 
 pub(crate) fn parse_fstab(fstab: &[u8]) -> Vec<ConfiguredMount> {
-    let text = String::from_utf8_lossy(fstab);
-    let entries = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let lines = fstab.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let entries = lines.filter(|line| !line.starts_with(b"#"));
     entries.filter_map(|line| ConfiguredMount::new(first_fields(line))).collect()
 }
 
 /// A missing field is empty.
-fn first_fields<const N: usize>(line: &str) -> [String; N] {
-    let mut fields = line.split([' ', '\t']).filter(|field| !field.is_empty()).map(unescape);
+fn first_fields(line: &[u8]) -> [OsString; 4] {
+    let mut fields = line.split(u8::is_ascii_whitespace).filter(|field| !field.is_empty()).map(unescape);
     std::array::from_fn(|_| fields.next().unwrap_or_default())
-}
-
-fn unescape(field: &str) -> String {
-    ESCAPES.iter().fold(field.to_owned(), |field, (code, text)| field.replace(code, text))
 }
 
 /// Parses a unit of systemd.mount(5), in which the last assignment of a key counts.
@@ -128,7 +114,7 @@ fn parse_unit(text: &str) -> Option<ConfiguredMount> {
         let mut settings = text.lines().filter_map(|line| line.split_once('='));
         settings.rfind(|(key, _)| key.trim() == wanted).map_or("", |(_, value)| value.trim())
     };
-    ConfiguredMount::new(["What", "Where", "Type", "Options"].map(|key| value_of(key).to_owned()))
+    ConfiguredMount::new(["What", "Where", "Type", "Options"].map(|key| value_of(key).into()))
 }
 
 #[cfg(test)]
@@ -147,10 +133,5 @@ mod tests {
         let found: Vec<_> = mounts.map(|mount| (mount.point, mount.bind_source)).collect();
         let expected = [("/data/tape pool", None), ("/b", Some("/a")), ("/archive", Some("/nas"))];
         assert_eq!(found, expected.map(|(point, source)| (point.into(), source.map(PathBuf::from))));
-    }
-
-    #[test]
-    fn each_escape_is_decoded_once() {
-        assert_eq!(unescape(r"/a\011b\134040"), "/a\tb\\040");
     }
 }

@@ -1,0 +1,57 @@
+//! Tests the check of an archive's mounts against the kernel, in a private mount namespace.
+
+use std::path::Path;
+use std::process::Command;
+
+use coordinatool_mover_link::archive_mount::ArchiveMounts;
+
+const IN_NAMESPACE_VARIABLE: &str = "TEST_WITH_OWN_MOUNTS";
+
+/// Returns true inside a private mount namespace. Otherwise runs the current test in one, and returns false.
+fn has_own_mounts() -> bool {
+    if std::env::var_os(IN_NAMESPACE_VARIABLE).is_some() {
+        return true;
+    }
+
+    let status = Command::new("unshare")
+        .args(["--mount", "--map-root-user"])
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", &harness::current_test_name(), "--nocapture"])
+        .env(IN_NAMESPACE_VARIABLE, "1")
+        .status()
+        .expect("`unshare` (util-linux) is needed");
+    assert!(status.success(), "the test failed in its mount namespace: {status}");
+    false
+}
+
+fn run(directory: &Path, script: &str) {
+    let status = Command::new("sh").args(["-ec", script]).current_dir(directory).status().unwrap();
+    assert!(status.success(), "{script}");
+}
+
+#[test]
+fn only_a_missing_or_hidden_mount_fails_the_check() {
+    if !has_own_mounts() {
+        return;
+    }
+
+    for (change, is_mounted) in [
+        ("true", true),
+        ("rmdir data/archive/1", true),
+        // The archive fails with ELOOP here, as it can with ESTALE.
+        ("rmdir data/archive/1; ln -s 1 data/archive/1", true),
+        ("umount data/archive", false),
+        ("umount data/archive; mkdir data/archive/1", false),
+        ("mount -t tmpfs cover data; mkdir -p data/archive/1", false),
+        ("umount data/archive; mount -t tmpfs again data/archive", true),
+    ] {
+        let top = tempfile::tempdir().unwrap();
+        run(Path::new("/"), &format!("mount -t tmpfs top {}", top.path().display()));
+        run(top.path(), "mkdir -p data/archive; mount -t tmpfs archive data/archive; mkdir data/archive/1");
+        let archive = ArchiveMounts::of(&top.path().join("data/archive/1"));
+
+        run(top.path(), change);
+        assert_eq!(archive.check().is_ok(), is_mounted, "{change}");
+        run(Path::new("/"), &format!("umount --lazy {}", top.path().display()));
+    }
+}
