@@ -193,10 +193,8 @@ impl OperationRunner {
 
     async fn probe_facts(&self, probe: &Operation) -> Vec<ProbeFact> {
         let mut facts = Vec::from_iter(in_use::device_of_target(&self.paths.root, &probe.resource).await);
-        if !facts.contains(&ProbeFact::NoDevice)
-            && in_use::lacks_mountpoint(&self.paths.root, &probe.resource).await
-        {
-            facts.push(ProbeFact::NoDevice);
+        if in_use::lacks_mountpoint(&self.paths.root, &probe.resource).await {
+            facts.push(ProbeFact::NoMountpoint);
         }
         if self.write_test.is_failing() {
             facts.push(ProbeFact::UnwritableState);

@@ -267,7 +267,7 @@ impl Engine {
     fn learn_from_probe(&mut self, now: Now, definition: DefinitionId, host: &HostId, finished: &Finished) {
         let (parameters, facts) = ProbeFact::split(&finished.unique);
         self.hosts.note_state_directory(host, facts.contains(&ProbeFact::UnwritableState));
-        self.resources.note_missing_device(definition, host, facts.contains(&ProbeFact::NoDevice));
+        self.resources.note_missing_paths(definition, host, &facts);
 
         let has_new_parameters = self.resources.learn_unique(definition, &parameters);
         let mut has_new_device = false;

@@ -9,8 +9,10 @@ use std::fmt;
 pub enum ProbeFact {
     /// The kernel's number for the block device of a target.
     Device(String),
-    /// The block device or the mount point of a target does not exist on the host.
+    /// The block device of a target does not exist on the host.
     NoDevice,
+    /// The mount point of a target does not exist on the host, and a start would not create it.
+    NoMountpoint,
     /// The agent cannot write to its state directory, so it would refuse a start.
     UnwritableState,
 }
@@ -24,6 +26,7 @@ impl ProbeFact {
                 None => parameters.push(entry.clone()),
                 Some(("device", "")) => facts.push(Self::NoDevice),
                 Some(("device", number)) => facts.push(Self::Device(number.to_owned())),
+                Some(("mountpoint", "")) => facts.push(Self::NoMountpoint),
                 Some(("state", "unwritable")) => facts.push(Self::UnwritableState),
                 Some(_) => {}
             }
@@ -37,6 +40,7 @@ impl fmt::Display for ProbeFact {
         match self {
             Self::Device(number) => write!(f, "device={number}"),
             Self::NoDevice => f.write_str("device="),
+            Self::NoMountpoint => f.write_str("mountpoint="),
             Self::UnwritableState => f.write_str("state=unwritable"),
         }
     }
@@ -48,8 +52,12 @@ mod tests {
 
     #[test]
     fn facts_survive_beside_parameters_and_unknown_facts() {
-        let facts =
-            vec![ProbeFact::Device("8:16".to_owned()), ProbeFact::NoDevice, ProbeFact::UnwritableState];
+        let facts = vec![
+            ProbeFact::Device("8:16".to_owned()),
+            ProbeFact::NoDevice,
+            ProbeFact::NoMountpoint,
+            ProbeFact::UnwritableState,
+        ];
         let mut entries = vec!["target".to_owned(), "color=red".to_owned()];
         entries.extend(facts.iter().map(ToString::to_string));
         assert_eq!(ProbeFact::split(&entries), (vec!["target".to_owned()], facts));

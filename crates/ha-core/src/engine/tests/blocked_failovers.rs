@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_model::command::{Command, PowerCommand};
-use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::config::{Config, load};
 use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::protocol::ProbeFact;
 use coordinatool_ha_model::state::State;
@@ -96,7 +96,7 @@ fn a_new_manager_that_lacks_the_groups_of_the_old_one() {
 
 #[test]
 fn a_standby_without_the_disk_or_with_a_failed_state_disk() {
-    for fact in [ProbeFact::NoDevice, ProbeFact::UnwritableState] {
+    for fact in [ProbeFact::NoDevice, ProbeFact::NoMountpoint, ProbeFact::UnwritableState] {
         let mut harness = Harness::new(two_targets());
         harness.until("both run", |harness| harness.is_on("a", "h0") && harness.is_on("b", "h1"));
         harness.host("h1").facts.insert("a".into(), fact);
@@ -190,4 +190,34 @@ fn a_standby_without_the_disk_of_a_dependent_target() {
     harness.until("both run", |harness| harness.hosts["h0"].active.contains("b"));
     harness.host("h1").facts.insert("b".into(), ProbeFact::NoDevice);
     harness.until("the alert appears", |harness| harness.has_alert(AlertKind::NoFailoverHost, "h0"));
+}
+
+#[test]
+fn a_standby_that_lacks_what_was_repaired_only_on_the_active_host() {
+    for fact in [ProbeFact::NoDevice, ProbeFact::NoMountpoint] {
+        let mut harness = Harness::new(two_targets());
+        for host in ["h0", "h1"] {
+            harness.host(host).facts.insert("a".into(), fact.clone());
+        }
+        harness.until("both run", |harness| harness.is_on("a", "h0") && harness.is_on("b", "h1"));
+        harness.until("the alert appears", |harness| harness.has_alert(AlertKind::NoFailoverHost, "h0"));
+    }
+}
+
+#[test]
+fn a_standby_without_the_mount_point_of_a_target_in_a_pool() {
+    for (point, is_in_pool) in [("/mnt/ost", false), ("/tank/ost", true)] {
+        let text = format!(
+            "hosts: [{{hostname: h0, fencing: [{{agent: fence_x, plug: 0}}]}},
+        {{hostname: h1, fencing: [{{agent: fence_x, plug: 1}}]}}]
+resources: [{{name: tank, kind: heartbeat/ZFS, parameters: {{pool: tank}}, dependents: [ost]}},
+            {{name: ost, kind: lustre/Lustre, parameters: {{target: tank/ost, mountpoint: {point}}}}}]
+resource_groups: [{{root: tank, home_host: h0, failover_hosts: [h1]}}]"
+        );
+        let mut harness = Harness::new(load(&text, "test").unwrap().config);
+        harness.host("h1").facts.insert("ost".into(), ProbeFact::NoMountpoint);
+        harness.until("the target runs", |harness| harness.hosts["h0"].active.contains("ost"));
+        harness.run(10 * MINUTE);
+        assert_eq!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), !is_in_pool, "{point}");
+    }
 }

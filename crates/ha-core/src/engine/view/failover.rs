@@ -1,7 +1,8 @@
 //! Alerts for running groups that have no usable failover host, so that operators can fix this before a
 //! failure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::alert::DetailedAlert;
@@ -9,6 +10,7 @@ use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_ha_api::reasons::{MAX_LISTED, Obstacle, join};
 use coordinatool_ha_api::status::{AlertKind, Phase};
 use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_ha_model::storage;
 
 use super::View;
@@ -71,19 +73,42 @@ impl View<'_> {
         if self.hosts.get(host).is_some_and(|host| host.has_unwritable_state) {
             return failure(&group.root, "the agent cannot write to its state directory");
         }
-        if let Some(member) = group.members.iter().find(|member| self.lacks_device(member, location, host)) {
-            return failure(member, "its device or its mount point does not exist");
+        for member in &group.members {
+            let Some((_, definition)) = self.resources.definition_of(member) else { continue };
+
+            // The group's companion may provide a path if the active host has lacked it before the start too.
+            let lacks = |hosts: &BTreeSet<HostId>| {
+                hosts.contains(host) && !(group.rules.together_with.is_some() && hosts.contains(location))
+            };
+            if lacks(&definition.hosts_without_device) && !self.may_get_device_from_ancestor(member) {
+                return failure(member, "its device does not exist");
+            }
+            if lacks(&definition.hosts_without_mountpoint) && !self.may_get_mountpoint_from_ancestor(member) {
+                return failure(member, "its mount point does not exist");
+            }
         }
         self.bad_probe(group, host, |observed| observed.state == ObservedState::NotInstalled)
     }
 
-    /// A device may appear only with the start if the active host lacked it too, or if the resource depends on
-    /// something other than targets, such as a volume group.
-    fn lacks_device(&self, member: &ResourceId, location: &HostId, host: &HostId) -> bool {
-        let Some((_, definition)) = self.resources.definition_of(member) else { return false };
-        let is_target = |id| self.config.resources.get(id).is_some_and(|one| storage::is_target(&one.spec));
-        let hosts = &definition.hosts_without_device;
-        hosts.contains(host) && !hosts.contains(location) && self.with_ancestors(member).all(is_target)
+    fn ancestors_of<'a>(&'a self, member: &'a ResourceId) -> impl Iterator<Item = &'a ResourceSpec> {
+        self.with_ancestors(member).skip(1).filter_map(|id| Some(&self.config.resources.get(id)?.spec))
+    }
+
+    /// Anything but a target may provide a device, as a volume group does.
+    fn may_get_device_from_ancestor(&self, member: &ResourceId) -> bool {
+        self.ancestors_of(member).any(|ancestor| !storage::is_target(ancestor))
+    }
+
+    /// A mount point can be inside the file system of an ancestor. ZFS mounts a pool at `/POOL` by default.
+    fn may_get_mountpoint_from_ancestor(&self, member: &ResourceId) -> bool {
+        let point =
+            self.config.resources.get(member).and_then(|resource| storage::mountpoint(&resource.spec));
+        let Some(point) = point.map(Path::new) else { return false };
+
+        self.ancestors_of(member).any(|ancestor| {
+            storage::mountpoint(ancestor).is_some_and(|outer| point.starts_with(outer))
+                || storage::pool(ancestor).is_some_and(|pool| point.starts_with(Path::new("/").join(pool)))
+        })
     }
 
     fn bad_probe(&self, group: &Group, host: &HostId, is_bad: fn(&StateOnHost) -> bool) -> Option<Obstacle> {

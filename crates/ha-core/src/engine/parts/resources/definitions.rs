@@ -141,6 +141,7 @@ impl Resources {
             aliases: BTreeSet::new(),
             storage: StorageName::of(spec),
             hosts_without_device: BTreeSet::new(),
+            hosts_without_mountpoint: BTreeSet::new(),
             same_storage: BTreeSet::new(),
             has_scoped_storage: false,
             is_configured: false,

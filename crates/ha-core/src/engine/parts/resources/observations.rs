@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_ha_api::ids::{HostId, Identity, OperationId};
-use coordinatool_ha_model::protocol::{Action, Finished};
+use coordinatool_ha_model::protocol::{Action, Finished, ProbeFact};
 
 use super::knowledge::RefusedStop;
 use super::{Cleanup, Definition, DefinitionId, ObservedState, Reprobe, Resources, StateOnHost};
@@ -143,12 +143,22 @@ impl Resources {
         }
     }
 
-    pub(crate) fn note_missing_device(&mut self, definition: DefinitionId, host: &HostId, is_missing: bool) {
+    pub(crate) fn note_missing_paths(
+        &mut self,
+        definition: DefinitionId,
+        host: &HostId,
+        facts: &[ProbeFact],
+    ) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
-        if is_missing {
-            definition.hosts_without_device.insert(host.clone());
-        } else {
-            definition.hosts_without_device.remove(host);
+        for (fact, hosts) in [
+            (ProbeFact::NoDevice, &mut definition.hosts_without_device),
+            (ProbeFact::NoMountpoint, &mut definition.hosts_without_mountpoint),
+        ] {
+            if facts.contains(&fact) {
+                hosts.insert(host.clone());
+            } else {
+                hosts.remove(host);
+            }
         }
     }
 
