@@ -64,12 +64,16 @@ pub struct StoredCopy {
 
 impl StoredCopy {
     /// A copy's generation is the start of its archive request. Without one, the archived mtime is the only evidence.
-    pub fn was_written_since(&self, time: Timestamp) -> bool {
+    pub fn written_at(&self) -> Timestamp {
         match self.record {
             CopyRecord::Present { generation, .. } => {
-                Duration::from_nanos(generation).as_secs().cast_signed() >= time.0
+                Timestamp(Duration::from_nanos(generation).as_secs().cast_signed())
             }
-            CopyRecord::Missing { .. } => self.mtime >= time,
+            CopyRecord::Missing { .. } => self.mtime,
         }
+    }
+
+    pub fn was_written_since(&self, time: Timestamp) -> bool {
+        self.written_at() >= time
     }
 }

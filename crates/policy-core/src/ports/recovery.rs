@@ -10,8 +10,9 @@ use crate::file::{Attributes, Details, Entry};
 /// The copies of the file system that is recovered. `file` is the last known state of the file `fid` in it. A
 /// damaged copy counts as missing, whereas an unreachable destination is an error.
 pub trait OldCopies {
-    /// Returns the copy that was written last under this FID.
-    fn latest(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>>;
+    /// Returns the copy that was written last under this FID in each archive, starting with the file's own. The file
+    /// may have moved to another archive id since.
+    fn latest(&self, fid: Fid, file: &Attributes) -> Result<Vec<OldCopy>>;
 
     /// Returns the copy that a restore of the file would have used. It can be in the trash.
     fn restorable(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>>;

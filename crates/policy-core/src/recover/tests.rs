@@ -24,8 +24,8 @@ impl OldCopies for Copies {
         Ok(true)
     }
 
-    fn latest(&self, _: Fid, _: &Attributes) -> Result<Option<OldCopy>> {
-        Ok(self.latest.clone())
+    fn latest(&self, _: Fid, _: &Attributes) -> Result<Vec<OldCopy>> {
+        Ok(Vec::from_iter(self.latest.clone()))
     }
 
     fn restorable(&self, _: Fid, _: &Attributes) -> Result<Option<OldCopy>> {

@@ -44,7 +44,8 @@ pub(super) fn choose(
     preference: Preference,
 ) -> Result<Choice> {
     // Usually this is the only lookup.
-    let latest = if preference == Preference::OnlyOfCatalog { None } else { copies.latest(fid, file)? };
+    let latest =
+        if preference == Preference::OnlyOfCatalog { None } else { newest(copies.latest(fid, file)?, file) };
     let copy = choose_by_fid(copies, fid, file, latest.clone(), preference)?;
     let copy = copy.and_then(|(copy, age)| check_file_system(copy, age, file));
 
@@ -52,6 +53,20 @@ pub(super) fn choose(
     let ignores_later_data = preference == Preference::Latest
         && latest.is_some_and(|latest| may_have_later_data(&latest, chosen, file));
     Ok(Choice { copy, ignores_later_data })
+}
+
+/// Chooses among the latest copies of several archives. The first one wins a tie.
+fn newest(mut copies: Vec<OldCopy>, file: &Attributes) -> Option<OldCopy> {
+    // Our mover writes only to archives that name their file system. Another archive can only have a later version.
+    if file.reference.is_some() || file.origin().is_some() {
+        copies.retain(|copy| !copy.is_of_unknown_file_system || is_newer(copy.stored, file));
+    }
+
+    let generation = |copy: &OldCopy| match copy.stored.record {
+        CopyRecord::Present { generation, .. } => generation,
+        CopyRecord::Missing { .. } => 0,
+    };
+    copies.into_iter().rev().max_by_key(|copy| (copy.stored.written_at(), generation(copy)))
 }
 
 fn check_file_system(copy: OldCopy, age: Age, file: &Attributes) -> Option<(OldCopy, Age)> {

@@ -1,6 +1,7 @@
 //! The [`OldCopies`] port: the copies of the file system that is recovered.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ptr;
 
 use coordinatool_archive::{
     Adopt, Control, CopyInfo, Depth, Destination, Expected, FileSystemId, OldDestinations, Origin,
@@ -191,8 +192,6 @@ struct OldArchive {
     destinations: OldDestinations,
 }
 
-type FoundCopy = Option<(Option<FileSystemId>, CopyInfo)>;
-
 impl OldArchives {
     pub fn is_empty(&self) -> bool {
         self.archives.is_empty()
@@ -210,70 +209,58 @@ impl OldArchives {
         archive.owner == self.owner || (file.reference.is_none() && file.origin().is_none())
     }
 
-    /// Searches the file's archive, or all archives if the file has never had one.
-    fn find(
-        &self,
-        file: &Attributes,
-        search: impl Fn(&OldArchive) -> coordinatool_archive::Result<FoundCopy>,
-    ) -> Result<Option<OldCopy>> {
+    /// Returns the file's archive, or those that may hold it if the file has never had one.
+    fn archives_of(&self, file: &Attributes) -> Result<Vec<(ArchiveId, &OldArchive)>> {
         let id = file.hsm.archive;
         if id == ArchiveId::UNSPECIFIED {
-            return self.find_among(self.possible_archives(file), search);
+            return Ok(self.all().filter(|(_, archive)| self.may_hold(archive, file)).collect());
         }
 
-        let archive = self.archive(id).filter(|archive| self.may_hold(archive, file));
-        self.find_among([(id, archive.ok_or_else(|| no_destination(id))?)], search)
+        let archive = self.archives.get(&id).or(self.archives.get(&ArchiveId::UNSPECIFIED));
+        let archive = archive.filter(|archive| self.may_hold(archive, file));
+        Ok(vec![(id, archive.ok_or_else(|| no_destination(id))?)])
     }
 
-    fn archive(&self, id: ArchiveId) -> Option<&OldArchive> {
-        self.archives.get(&id).or(self.archives.get(&ArchiveId::UNSPECIFIED))
+    fn all(&self) -> impl Iterator<Item = (ArchiveId, &OldArchive)> {
+        self.archives.iter().map(|(id, archive)| (DEFAULT_ARCHIVE.max(*id), archive))
     }
 
-    fn possible_archives(&self, file: &Attributes) -> impl Iterator<Item = (ArchiveId, &OldArchive)> {
-        let possible = self.archives.iter().filter(|(_, archive)| self.may_hold(archive, file));
-        possible.map(|(id, archive)| (DEFAULT_ARCHIVE.max(*id), archive))
-    }
-
-    fn find_among<'a>(
+    /// `owner` is the file system that has written the copy.
+    fn describe(
         &self,
-        archives: impl IntoIterator<Item = (ArchiveId, &'a OldArchive)>,
-        search: impl Fn(&OldArchive) -> coordinatool_archive::Result<FoundCopy>,
-    ) -> Result<Option<OldCopy>> {
-        for (id, archive) in archives {
-            let Some((owner, copy)) = search(archive).map_err(archive_error)? else { continue };
+        id: ArchiveId,
+        archive: &OldArchive,
+        owner: Option<FileSystemId>,
+        copy: &CopyInfo,
+    ) -> OldCopy {
+        // Storage that refuses every chown leaves the copies to root, or to the user that root is mapped to.
+        let uid = copy.attributes.uid;
+        let mut destinations = archive.destinations.all();
+        let has_squashed_owner =
+            uid == 0 || destinations.any(|destination| destination.squashed_uid() == Ok(Some(uid)));
 
-            // Storage that refuses every chown leaves the copies to root, or to the user that root is mapped to.
-            let uid = copy.attributes.uid;
-            let mut destinations = archive.destinations.all();
-            let has_squashed_owner =
-                uid == 0 || destinations.any(|destination| destination.squashed_uid() == Ok(Some(uid)));
-            return Ok(Some(OldCopy {
-                has_squashed_owner,
-                is_of_unknown_file_system: archive.owner != self.owner,
-                holds_only_zeros: copy.version.is_some_and(|version| version.is_only_zeros()),
-                has_unexplained_change: copy.mtime_was_reset && copy.copied_reference.is_none(),
-                stored: stored_copy(id, &copy),
-                origin: Origin::of_copy(owner, &copy).to_string().into_bytes(),
-            }));
+        OldCopy {
+            has_squashed_owner,
+            is_of_unknown_file_system: archive.owner != self.owner,
+            holds_only_zeros: copy.version.is_some_and(|version| version.is_only_zeros()),
+            has_unexplained_change: copy.mtime_was_reset && copy.copied_reference.is_none(),
+            stored: stored_copy(id, copy),
+            origin: Origin::of_copy(owner, copy).to_string().into_bytes(),
         }
-        Ok(None)
     }
 }
 
 impl OldCopies for OldArchives {
-    fn latest(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>> {
-        let search = |OldArchive { owner, destinations }: &OldArchive| {
-            Ok(destinations.latest_copy(*owner, fid)?.map(|copy| (*owner, copy)))
-        };
-        let own = self.find(file, search)?;
-        if own.is_some() || file.hsm.archive == ArchiveId::UNSPECIFIED {
-            return Ok(own);
-        }
+    fn latest(&self, fid: Fid, file: &Attributes) -> Result<Vec<OldCopy>> {
+        let own = self.archives_of(file)?;
+        let others = self.all().filter(|(_, archive)| !own.iter().any(|(_, own)| ptr::eq(*own, *archive)));
 
-        // The file may have moved to another archive id after the catalog.
-        let searched = self.archive(file.hsm.archive);
-        let is_searched = |archive| searched.is_some_and(|searched| std::ptr::eq(searched, archive));
-        self.find_among(self.possible_archives(file).filter(|(_, archive)| !is_searched(*archive)), search)
+        let mut copies = Vec::new();
+        for (id, archive) in own.iter().copied().chain(others) {
+            let copy = archive.destinations.latest_copy(archive.owner, fid).map_err(archive_error)?;
+            copies.extend(copy.map(|copy| self.describe(id, archive, archive.owner, &copy)));
+        }
+        Ok(copies)
     }
 
     fn restorable(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>> {
@@ -287,7 +274,14 @@ impl OldCopies for OldArchives {
             origin: file.origin().and_then(Origin::parse),
             inode: None,
         };
-        self.find(file, |archive| archive.destinations.restorable_copy(archive.owner, fid, &expected))
+
+        for (id, archive) in self.archives_of(file)? {
+            let found = archive.destinations.restorable_copy(archive.owner, fid, &expected);
+            if let Some((owner, copy)) = found.map_err(archive_error)? {
+                return Ok(Some(self.describe(id, archive, owner, &copy)));
+            }
+        }
+        Ok(None)
     }
 
     fn is_intact(&self, fid: Fid, file: &Attributes, copy: &OldCopy) -> Result<bool> {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
@@ -442,12 +442,7 @@ fn all_destinations_of_the_file_system_are_used() {
 #[test]
 fn a_file_that_has_moved_to_another_archive_after_the_catalog_is_recovered() {
     let Some(lost) = start_testbed("recover-moved-lost") else { return };
-    let old = [1, 2].map(|id| lost.directory().join(format!("destination{id}")));
-    let mut settings = Settings::new();
-    for (id, directory) in (1..).zip(&old) {
-        fs::create_dir_all(directory.join(MARKER)).unwrap();
-        settings = settings.line(format!("destination {id} {}", directory.display()));
-    }
+    let (old, settings) = two_archives(&lost);
     let site = Site::with_destinations(&lost, &settings, CATALOGS);
     site.write(&[("file", "data")]);
     site.run("file archive --wait --archive 1 file", 0);
@@ -464,6 +459,39 @@ fn a_file_that_has_moved_to_another_archive_after_the_catalog_is_recovered() {
     let site = Site::with_destinations(&bed, &settings, CATALOGS);
     site.recover(&format!("--from {} .", old[0].display()), 0);
     assert_eq!(site.read("file"), "data");
+}
+
+#[test]
+fn a_stale_copy_in_the_first_archive_does_not_hide_the_later_one() {
+    let Some(lost) = start_testbed("recover-stale-lost") else { return };
+    let (old, settings) = two_archives(&lost);
+    let mut site = Site::with_destinations(&lost, &settings, CATALOGS);
+    site.write(&[("file", "old data")]);
+    site.run("file archive --wait --archive 1 file", 0);
+    site.engine.wait_for_catalogs();
+    site.engine.stop();
+
+    site.write(&[("file", "the new data")]);
+    crate::tiers::lfs(&lost, "hsm_set --dirty --archive-id 2 file");
+    site.run("file archive --wait --archive 2 file", 0);
+    drop(site);
+
+    let bed = Testbed::start("recover-stale-new");
+    let settings =
+        (1..).zip(&old).fold(Settings::new(), |settings, (id, old)| add_archive(settings, &bed, id, old));
+    let site = Site::with_destinations(&bed, &settings, CATALOGS);
+    site.recover(&format!("--from {} .", old[0].display()), 0);
+    assert_eq!(site.read("file"), "the new data");
+}
+
+fn two_archives(bed: &Testbed) -> ([PathBuf; 2], Settings) {
+    let directories = [1, 2].map(|id| bed.directory().join(format!("destination{id}")));
+    let mut settings = Settings::new();
+    for (id, directory) in (1..).zip(&directories) {
+        fs::create_dir_all(directory.join(MARKER)).unwrap();
+        settings = settings.line(format!("destination {id} {}", directory.display()));
+    }
+    (directories, settings)
 }
 
 fn add_archive(settings: Settings, bed: &Testbed, id: u32, old: &Path) -> Settings {

@@ -41,15 +41,15 @@ impl OldCopies for OldArchive {
         Ok(true)
     }
 
-    fn latest(&self, fid: Fid, _: &Attributes) -> Result<Option<OldCopy>> {
-        Ok(self.0.get(&fid).map(|copy| OldCopy {
+    fn latest(&self, fid: Fid, _: &Attributes) -> Result<Vec<OldCopy>> {
+        Ok(Vec::from_iter(self.0.get(&fid).map(|copy| OldCopy {
             is_of_unknown_file_system: false,
             holds_only_zeros: false,
             has_unexplained_change: false,
             stored: copy.stored,
             origin: origin_of(fid, copy.content),
             has_squashed_owner: false,
-        }))
+        })))
     }
 
     /// Returns the file's only copy if it matches the file. The simulated archive has no trash to search.
@@ -58,7 +58,7 @@ impl OldCopies for OldArchive {
             Some(reference) => reference.checksum == copy.reference().checksum,
             None => file.size == copy.stored.size,
         });
-        if is_accepted { self.latest(fid, file) } else { Ok(None) }
+        if is_accepted { Ok(self.latest(fid, file)?.pop()) } else { Ok(None) }
     }
 
     fn attach(&self, _: &OldCopy, _: Fid) -> Result<()> {
