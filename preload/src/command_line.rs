@@ -4,6 +4,9 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
+use coordinatool_base::config::decode;
+use coordinatool_yaml::Node;
+
 /// The short options without a value, which can precede `p` in one argument.
 const FLAGS: &[u8] = b"hiMqrv";
 
@@ -17,13 +20,22 @@ pub(crate) struct Options {
     pub has_bad_chunk_size: bool,
 }
 
+/// The library cannot check an archive whose path it does not know.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("its --config is not valid YAML: line {line}: {cause}")]
+pub(crate) struct InvalidConfig {
+    line: usize,
+    cause: String,
+}
+
 impl Options {
-    pub(crate) fn of_this_process() -> Self {
+    pub(crate) fn of_this_process() -> Result<Self, InvalidConfig> {
         let options = Self::parse(&std::fs::read("/proc/self/cmdline").unwrap_or_default());
 
-        // The file overrides the option.
-        let config = options.config.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
-        Self { hsm_root: config.as_deref().and_then(archive_path_in).or(options.hsm_root), ..options }
+        // The copytool has read the file already, but may have changed its directory since. The file overrides the option.
+        let Some(Ok(config)) = options.config.as_ref().map(std::fs::read) else { return Ok(options) };
+        let path = archive_path_in(&String::from_utf8_lossy(&decode(&config)))?;
+        Ok(Self { hsm_root: path.or(options.hsm_root), ..options })
     }
 
     /// Like getopt_long(3), this accepts abbreviations, and the last value wins.
@@ -66,11 +78,16 @@ impl Options {
 }
 
 /// Reads `archive_path` from the YAML file of `--config` (`ct_config_archive_path`).
-fn archive_path_in(config: &str) -> Option<PathBuf> {
-    let mut settings = config.lines().filter_map(|line| line.split_once(':'));
-    let (_, value) = settings.find(|(key, _)| key.trim() == "archive_path")?;
-    let value = value.split(" #").next().unwrap_or_default();
-    Some(value.trim().trim_matches(['"', '\'']).into())
+fn archive_path_in(config: &str) -> Result<Option<PathBuf>, InvalidConfig> {
+    // Unlike libyaml, the parser rejects a tab after a colon.
+    match coordinatool_yaml::parse(&config.replace('\t', " "), 0) {
+        Ok(settings) => Ok(settings.get("archive_path").and_then(Node::text).map(PathBuf::from)),
+        Err(faults) => {
+            let first = faults.into_iter().next().map(|fault| (fault.place.line, fault.message));
+            let (line, cause) = first.unwrap_or_default();
+            Err(InvalidConfig { line, cause })
+        }
+    }
 }
 
 /// `ct_copy_data` keeps the size in an `int`, and takes a read of 0 bytes for the end of the file. The units are those
@@ -148,9 +165,15 @@ mod tests {
         for text in [
             "archive_format: v2\r\narchive_path: /my archive\r\n",
             "#archive_path: /a\narchive_path : '/my archive' # new",
+            "archive_path: /my archive\t# new",
+            "'archive_path':\n  /my archive",
+            "{archive_path: /my archive}",
+            "archive_path:\t/my archive",
         ] {
-            assert_eq!(archive_path_in(text), Some("/my archive".into()), "{text}");
+            assert_eq!(archive_path_in(text), Ok(Some("/my archive".into())), "{text}");
         }
+        assert_eq!(archive_path_in("archive_format: v2"), Ok(None));
+        assert_eq!(archive_path_in("archive_path: /a\narchive_path: /b").unwrap_err().line, 2);
     }
 
     #[test]

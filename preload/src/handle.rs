@@ -9,7 +9,7 @@ use std::{io, ptr};
 
 use coordinatool_base::error;
 use coordinatool_hsm_protocol::shim::{Level, Shim};
-use coordinatool_mover_link::archive_mount::ArchiveMounts;
+use coordinatool_mover_link::archive_mount::WatchedArchive;
 use coordinatool_mover_link::{Config, Servers, net};
 use lustreapi_sys::abi::{LL_HSM_MAX_ARCHIVES_PER_AGENT, hsm_copytool_private};
 
@@ -52,7 +52,7 @@ pub(crate) struct Handle {
     /// The last observed `O_NONBLOCK` setting for recv.
     nonblocking: AtomicBool,
     /// Unknown if the command line has no `--hsm-root`.
-    archive: Option<ArchiveMounts>,
+    archive: Option<WatchedArchive>,
     /// The previously registered copytool; see [`LAST_REGISTERED`].
     previous: AtomicPtr<Self>,
 }
@@ -85,13 +85,13 @@ fn negative_errno(error: &io::Error) -> c_int {
 }
 
 /// Refuses a copytool that would report copies which no restore can find.
-fn checked_archive() -> Result<Option<ArchiveMounts>, c_int> {
+fn checked_archive() -> Result<Option<WatchedArchive>, c_int> {
     let refuse = |reason: &dyn Display, errno: c_int| {
         log::line(Level::Error, &format!("cannot register the copytool: {reason}"));
         -errno
     };
 
-    let options = Options::of_this_process();
+    let options = Options::of_this_process().map_err(|error| refuse(&error, libc::EINVAL))?;
     if options.dry_run {
         return Err(refuse(&"with --dry-run, it would mark files as archived without a copy", libc::EINVAL));
     }
@@ -102,15 +102,15 @@ fn checked_archive() -> Result<Option<ArchiveMounts>, c_int> {
         ));
     }
 
-    let archive = options.hsm_root.as_deref().map(ArchiveMounts::of);
-    archive.iter().try_for_each(ArchiveMounts::check).map_err(|error| refuse(&error, libc::ENODEV))?;
+    let archive = options.hsm_root.as_deref().map(WatchedArchive::new);
+    archive.iter().try_for_each(WatchedArchive::check).map_err(|error| refuse(&error, libc::ENODEV))?;
     Ok(archive)
 }
 
 impl Handle {
     /// Returns whether the archive was unmounted since the registration, and logs it if so.
     pub(crate) fn has_lost_archive(&self) -> bool {
-        let Some(Err(error)) = self.archive.as_ref().map(ArchiveMounts::check) else { return false };
+        let Some(Err(error)) = self.archive.as_ref().map(WatchedArchive::check) else { return false };
         log::line(Level::Error, &format!("the copytool's request fails: {error}"));
         true
     }
@@ -186,7 +186,7 @@ impl Handle {
         fds: Descriptors,
         engine: Engine,
         nonblocking: bool,
-        archive: Option<ArchiveMounts>,
+        archive: Option<WatchedArchive>,
     ) -> Result<&'static Self, c_int> {
         let shared = Shared::new().map_err(|error| {
             fds.close();

@@ -35,6 +35,29 @@ pub struct ArchiveMounts {
     source: PathBuf,
     /// The innermost configured mount point above `source`.
     storage_point: Option<PathBuf>,
+    /// The other file systems that were mounted at `point`, below the archive's.
+    hidden: Vec<MountEntry>,
+}
+
+/// The archive of a running copytool, which opens it by its name for each request.
+#[derive(Debug)]
+pub struct WatchedArchive {
+    root: PathBuf,
+    at_start: ArchiveMounts,
+}
+
+impl WatchedArchive {
+    pub fn new(root: &Path) -> Self {
+        Self { root: root.to_owned(), at_start: ArchiveMounts::of(root) }
+    }
+
+    /// This can hang like any call to the archive.
+    pub fn check(&self) -> Result<(), NotMounted> {
+        self.at_start.check()?;
+
+        // Since the start, fstab can have got an entry, and a link another target.
+        ArchiveMounts::of(&self.root).check()
+    }
 }
 
 impl ArchiveMounts {
@@ -58,7 +81,8 @@ impl ArchiveMounts {
         }
 
         let path = if root.is_relative() { root.to_owned() } else { directory.clone() };
-        Self { path, directory, point, source, storage_point: mount.map(|mount| mount.point) }
+        let hidden = hidden_at(&point, current);
+        Self { path, directory, point, source, storage_point: mount.map(|mount| mount.point), hidden }
     }
 
     /// This can hang like any call to the archive.
@@ -86,7 +110,9 @@ impl ArchiveMounts {
             // The mount table of a chroot lacks the root directory.
             return if self.point.parent().is_none() { Ok(()) } else { Err(NotMounted(self.point.clone())) };
         };
-        if !holder.point.starts_with(&self.point) {
+        let was_hidden =
+            self.hidden.iter().any(|hidden| hidden.id == holder.id && shows_the_same(hidden, holder));
+        if !holder.point.starts_with(&self.point) || was_hidden {
             return Err(NotMounted(self.point.clone()));
         }
 
@@ -104,6 +130,17 @@ impl ArchiveMounts {
         }
         Ok(())
     }
+}
+
+/// Returns the mounts at `point` that show something else than the last one, which hides them.
+fn hidden_at(point: &Path, current: &[MountEntry]) -> Vec<MountEntry> {
+    let mut stack = current.iter().filter(|mount| mount.point == point);
+    let Some(top) = stack.next_back() else { return Vec::new() };
+    stack.filter(|mount| !shows_the_same(mount, top)).cloned().collect()
+}
+
+fn shows_the_same(one: &MountEntry, other: &MountEntry) -> bool {
+    (&one.device_number, &one.source, &one.root) == (&other.device_number, &other.source, &other.root)
 }
 
 fn resolved(path: &Path) -> PathBuf {
@@ -266,6 +303,7 @@ mod tests {
                 source: directory.clone(),
                 directory,
                 storage_point: None,
+                hidden: Vec::new(),
             };
             assert!(archive.check().is_err());
         }
