@@ -153,7 +153,7 @@ struct PlannedFile {
 impl PlannedFile {
     /// Prepares the file in `ha.d` that defines the file system `name`, and verifies that the whole
     /// configuration loads with that file. Writes nothing. `main_path` is the main configuration file, or
-    /// `None` for the default. On failure, this prints the error before it returns `Err`.
+    /// `None` for the default. This prints the warnings, or the error before it returns `Err`.
     fn validated(main_path: Option<&Path>, name: &str, draft: &Draft) -> Result<Self, Outcome> {
         let Some(main_path) = main_path.map(Path::to_owned).or_else(validate::default_file) else {
             return Err(report_invalid(
@@ -176,11 +176,12 @@ impl PlannedFile {
 
         // An invalid file in `ha.d` would make every later reload fail.
         files.push(File { name: file_name, text: text.clone() });
-        if let Err(problems) = config::load_with(&String::from_utf8_lossy(&main_text), &main_name, &files) {
-            return Err(report_invalid(
-                problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"),
-            ));
-        }
+        let loaded = config::load_with(&String::from_utf8_lossy(&main_text), &main_name, &files).map_err(
+            |problems| {
+                report_invalid(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
+            },
+        )?;
+        loaded.warnings.iter().for_each(|warning| print_error(&warning.to_string()));
         Ok(Self { path, text, extends_existing_file: draft.extends })
     }
 

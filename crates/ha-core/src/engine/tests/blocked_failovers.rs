@@ -206,7 +206,7 @@ fn a_standby_that_lacks_what_was_repaired_only_on_the_active_host() {
 
 #[test]
 fn a_standby_without_the_mount_point_of_a_target_in_a_pool() {
-    for (point, is_in_pool) in [("/mnt/ost", false), ("/tank/ost", true)] {
+    for point in ["/mnt/ost", "/tank/ost"] {
         let text = format!(
             "hosts: [{{hostname: h0, fencing: [{{agent: fence_x, plug: 0}}]}},
         {{hostname: h1, fencing: [{{agent: fence_x, plug: 1}}]}}]
@@ -218,6 +218,32 @@ resource_groups: [{{root: tank, home_host: h0, failover_hosts: [h1]}}]"
         harness.host("h1").facts.insert("ost".into(), ProbeFact::NoMountpoint);
         harness.until("the target runs", |harness| harness.hosts["h0"].active.contains("ost"));
         harness.run(10 * MINUTE);
-        assert_eq!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), !is_in_pool, "{point}");
+        assert!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), "{point}");
+    }
+}
+
+#[test]
+fn a_standby_whose_own_target_has_the_same_mount_point_or_is_an_mgs_too() {
+    let hosts =
+        [0, 1].map(|n| format!("{{hostname: h{n}, fencing: [{{agent: fence_x, plug: {n}}}]}}")).join(",");
+    let system = |name: &str, hosts: &str, point: &str, mgs: Option<&str>| {
+        let (shared, is_mgs) =
+            (mgs.map(|owner| format!("mgs: {owner}, ")).unwrap_or_default(), mgs.is_none());
+        format!(
+            "{{name: {name}, {shared}nids: {{h0: [10.0.0.1@tcp], h1: [10.0.0.2@tcp]}}, targets: [{{name: MDT0000, \
+             mgs: {is_mgs}, hosts: [{hosts}], device: /dev/mapper/{name}, mountpoint: {point}}}]}}"
+        )
+    };
+
+    for (point, mgs, has_alert) in
+        [("/mnt/b", Some("a"), false), ("/mnt/a", Some("a"), true), ("/mnt/b", None, true)]
+    {
+        let systems = [system("a", "h0, h1", "/mnt/a", None), system("b", "h1, h0", point, mgs)].join(",");
+        let text = format!("hosts: [{hosts}]\nfile_systems: [{systems}]");
+        let mut harness = Harness::new(load(&text, "test").unwrap().config);
+        harness.until("both run", |harness| {
+            harness.is_on("a-MDT0000", "h0") && harness.is_on("b-MDT0000", "h1")
+        });
+        assert_eq!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), has_alert, "{point} {mgs:?}");
     }
 }

@@ -16,14 +16,25 @@ use coordinatool_ha_model::storage;
 use super::View;
 use crate::engine::parts::resources::{ObservedState, StateOnHost};
 
+/// What only one target on a host can have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Exclusive<'a> {
+    Mountpoint(&'a str),
+    Mgs,
+}
+
+/// The target that has each such thing on each host.
+type Holders<'a> = BTreeMap<(HostId, Exclusive<'a>), &'a ResourceId>;
+
 impl View<'_> {
     /// Returns the alerts for groups that cannot fail over. Groups share one alert if they run on the same
     /// host and have the same obstacles.
     pub(crate) fn failover_alerts(&self, now: Now) -> Vec<DetailedAlert> {
+        let holders = self.holders();
         let mut stranded: BTreeMap<(HostId, Vec<Obstacle>), Vec<&Group>> = BTreeMap::new();
         for group in self.config.groups.values().filter(|group| self.expects_failover(group)) {
             let Some(location) = self.current_host(group) else { continue };
-            if let Some(obstacles) = self.obstacles_on_all_others(now, group, &location) {
+            if let Some(obstacles) = self.obstacles_on_all_others(now, group, &location, &holders) {
                 stranded.entry((location, obstacles)).or_default().push(group);
             }
         }
@@ -43,7 +54,13 @@ impl View<'_> {
     }
 
     /// Returns the obstacle on each of a group's other hosts, or `None` if one of them can run the group.
-    fn obstacles_on_all_others(&self, now: Now, group: &Group, location: &HostId) -> Option<Vec<Obstacle>> {
+    fn obstacles_on_all_others(
+        &self,
+        now: Now,
+        group: &Group,
+        location: &HostId,
+        holders: &Holders<'_>,
+    ) -> Option<Vec<Obstacle>> {
         let others = || group.hosts().filter(|host| *host != location);
 
         // A start needs a proof from every host, so one failing probe is enough to block it.
@@ -53,7 +70,41 @@ impl View<'_> {
             return Some(failing_probes);
         }
 
-        others().map(|host| self.obstacle_on(now, group, location, host)).collect()
+        let obstacle = |host| {
+            self.obstacle_on(now, group, location, host).or_else(|| self.rival_on(group, host, holders))
+        };
+        others().map(obstacle).collect()
+    }
+
+    fn holders(&self) -> Holders<'_> {
+        let mut holders = Holders::new();
+        for id in self.config.resources.keys() {
+            let Some(host) = self.resources.running_on(id) else { continue };
+            holders.extend(self.exclusive_needs(id).map(|need| ((host.clone(), need), id)));
+        }
+        holders
+    }
+
+    fn exclusive_needs(&self, id: &ResourceId) -> impl Iterator<Item = Exclusive<'_>> {
+        let spec = self.config.resources.get(id).map(|resource| &resource.spec);
+        let point = spec.filter(|spec| storage::is_target(spec)).and_then(storage::mountpoint);
+        let is_mgs = self.config.file_systems.values().any(|system| system.mgs.resource == *id);
+        point.map(Exclusive::Mountpoint).into_iter().chain(is_mgs.then_some(Exclusive::Mgs))
+    }
+
+    /// Finds a target on `host` beside which a member of the group cannot run.
+    fn rival_on(&self, group: &Group, host: &HostId, holders: &Holders<'_>) -> Option<Obstacle> {
+        for member in &group.members {
+            for need in self.exclusive_needs(member) {
+                let Some(rival) = holders.get(&(host.clone(), need)) else { continue };
+                let error = match need {
+                    Exclusive::Mountpoint(point) => format!("{rival} is mounted on {point} there"),
+                    Exclusive::Mgs => format!("{rival} is an MGS too, and a server can run only one"),
+                };
+                return Some(Obstacle::ProbeFailed { member: member.clone(), host: host.clone(), error });
+            }
+        }
+        None
     }
 
     fn obstacle_on(&self, now: Now, group: &Group, location: &HostId, host: &HostId) -> Option<Obstacle> {
@@ -99,16 +150,14 @@ impl View<'_> {
         self.ancestors_of(member).any(|ancestor| !storage::is_target(ancestor))
     }
 
-    /// A mount point can be inside the file system of an ancestor. ZFS mounts a pool at `/POOL` by default.
+    /// A mount point can be inside the file system of an ancestor. A pool does not count, because those of Lustre have
+    /// `canmount=off`.
     fn may_get_mountpoint_from_ancestor(&self, member: &ResourceId) -> bool {
         let point =
             self.config.resources.get(member).and_then(|resource| storage::mountpoint(&resource.spec));
         let Some(point) = point.map(Path::new) else { return false };
 
-        self.ancestors_of(member).any(|ancestor| {
-            storage::mountpoint(ancestor).is_some_and(|outer| point.starts_with(outer))
-                || storage::pool(ancestor).is_some_and(|pool| point.starts_with(Path::new("/").join(pool)))
-        })
+        self.ancestors_of(member).filter_map(storage::mountpoint).any(|outer| point.starts_with(outer))
     }
 
     fn bad_probe(&self, group: &Group, host: &HostId, is_bad: fn(&StateOnHost) -> bool) -> Option<Obstacle> {
