@@ -5,7 +5,7 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS};
 
 use super::Preference::{self, Latest, OfCatalog, OnlyOfCatalog};
 use super::from_copies::{ArchivedFile, tree_of};
-use super::version::{Age, choose};
+use super::version::{Age, choose, newest};
 use crate::Fid;
 use crate::file::{ArchiveId, Attributes, CopyReference, Hsm};
 use crate::ports::{CopyRecord, OldCopies, OldCopy, Result, StoredCopy};
@@ -100,6 +100,23 @@ fn every_version_but_that_of_the_catalog_is_reported() {
         let copies = Copies { latest: latest.map(copy), restorable: restorable.map(copy) };
         assert_eq!(chosen(&file(flags), &copies, preference), expected, "{flags} {latest:?} {preference:?}");
     }
+}
+
+#[test]
+fn another_archive_counts_only_with_a_copy_from_after_the_catalog() {
+    // Another copytool has archived the file again in archive 2, with an earlier mtime and without a new reference.
+    let mut moved = file(ARCHIVED);
+    (moved.hsm.archive, moved.mtime, moved.ctime) = (ArchiveId(2), Timestamp(50), Timestamp(150));
+    let mut own = copy(50);
+    (own.stored.archive, own.stored.record) = (ArchiveId(2), CopyRecord::Missing { checksum_of_zeros: 0 });
+
+    for (second, expected) in [(CATALOGED, 2), (120, 2), (200, 1)] {
+        let latest = newest(vec![own.clone(), copy(second)], &moved).unwrap();
+        assert_eq!(latest.stored.archive, ArchiveId(expected), "{second}");
+    }
+
+    let only_stale = Copies { latest: Some(copy(CATALOGED)), restorable: None };
+    assert_eq!(chosen(&moved, &only_stale, Latest), Some((100, Age::Unknown)));
 }
 
 #[test]

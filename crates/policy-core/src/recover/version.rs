@@ -3,7 +3,7 @@
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
 use crate::Fid;
-use crate::file::{Attributes, Hsm, ORIGIN};
+use crate::file::{ArchiveId, Attributes, Hsm, ORIGIN};
 use crate::ports::{CopyRecord, OldCopies, OldCopy, Result, StoredCopy};
 
 /// Which copy a file gets if it was archived again after the catalog.
@@ -47,6 +47,7 @@ pub(super) fn choose(
     let latest =
         if preference == Preference::OnlyOfCatalog { None } else { newest(copies.latest(fid, file)?, file) };
     let copy = choose_by_fid(copies, fid, file, latest.clone(), preference)?;
+    let copy = copy.map(|(copy, age)| check_archive(copy, age, file));
     let copy = copy.and_then(|(copy, age)| check_file_system(copy, age, file));
 
     let chosen = copy.as_ref().map(|(copy, _)| copy);
@@ -56,17 +57,33 @@ pub(super) fn choose(
 }
 
 /// Chooses among the latest copies of several archives. The first one wins a tie.
-fn newest(mut copies: Vec<OldCopy>, file: &Attributes) -> Option<OldCopy> {
-    // Our mover writes only to archives that name their file system. Another archive can only have a later version.
-    if file.reference.is_some() || file.origin().is_some() {
-        copies.retain(|copy| !copy.is_of_unknown_file_system || is_newer(copy.stored, file));
-    }
+pub(super) fn newest(mut copies: Vec<OldCopy>, file: &Attributes) -> Option<OldCopy> {
+    // A former archive of the file keeps its stale copy, and the dates of two copytools cannot be compared. So
+    // another archive's copy must be later than the catalog, unless nothing else is left.
+    let has_own_copy = copies.iter().any(|copy| is_in_own_archive(copy, file));
+    copies.retain(|copy| {
+        let is_later = is_newer(copy.stored, file) && copy.stored.was_written_since(file.ctime);
+        let is_unrelated =
+            copy.is_of_unknown_file_system && (file.reference.is_some() || file.origin().is_some());
+        is_later || is_in_own_archive(copy, file) || !(has_own_copy || is_unrelated)
+    });
 
     let generation = |copy: &OldCopy| match copy.stored.record {
         CopyRecord::Present { generation, .. } => generation,
         CopyRecord::Missing { .. } => 0,
     };
     copies.into_iter().rev().max_by_key(|copy| (copy.stored.written_at(), generation(copy)))
+}
+
+fn is_in_own_archive(copy: &OldCopy, file: &Attributes) -> bool {
+    copy.stored.archive == file.hsm.archive
+}
+
+/// A file keeps its reference when another copytool archives it, so the reference can name a stale copy.
+fn check_archive(copy: OldCopy, age: Age, file: &Attributes) -> (OldCopy, Age) {
+    let has_moved = file.hsm.archive != ArchiveId::UNSPECIFIED && !is_in_own_archive(&copy, file);
+    let may_be_stale = has_moved && age == Age::Same && !has_size_and_mtime_of(copy.stored, file);
+    (copy, if may_be_stale { Age::Unknown } else { age })
 }
 
 fn check_file_system(copy: OldCopy, age: Age, file: &Attributes) -> Option<(OldCopy, Age)> {

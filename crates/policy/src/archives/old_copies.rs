@@ -9,7 +9,7 @@ use coordinatool_archive::{
 use coordinatool_base::error::Result as TextResult;
 use coordinatool_destinations::{Locations, is_same_location};
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{ArchiveId, Attributes, Hsm};
+use coordinatool_policy_core::file::{ArchiveId, Attributes};
 use coordinatool_policy_core::ports::{Error, OldCopies, OldCopy, Result};
 use coordinatool_policy_lustre::version_of;
 use lustreapi_sys::abi::HS_DIRTY;
@@ -210,15 +210,24 @@ impl OldArchives {
     }
 
     /// Returns the file's archive, or those that may hold it if the file has never had one.
-    fn archives_of(&self, file: &Attributes) -> Result<Vec<(ArchiveId, &OldArchive)>> {
+    fn archives_of(&self, fid: Fid, file: &Attributes) -> Result<Vec<(ArchiveId, &OldArchive)>> {
         let id = file.hsm.archive;
         if id == ArchiveId::UNSPECIFIED {
             return Ok(self.all().filter(|(_, archive)| self.may_hold(archive, file)).collect());
         }
 
         let archive = self.archives.get(&id).or(self.archives.get(&ArchiveId::UNSPECIFIED));
-        let archive = archive.filter(|archive| self.may_hold(archive, file));
-        Ok(vec![(id, archive.ok_or_else(|| no_destination(id))?)])
+        let archive = archive.ok_or_else(|| no_destination(id))?;
+        if self.may_hold(archive, file) {
+            return Ok(vec![(id, archive)]);
+        }
+
+        // The reference stays if the file moves from our mover to another copytool.
+        let copy = archive.destinations.latest_copy(archive.owner, fid).map_err(archive_error)?;
+        match copy.map(|copy| stored_copy(id, &copy)) {
+            Some(copy) if copy.size == file.size => Ok(vec![(id, archive)]),
+            _ => Err(no_destination(id)),
+        }
     }
 
     fn all(&self) -> impl Iterator<Item = (ArchiveId, &OldArchive)> {
@@ -252,7 +261,7 @@ impl OldArchives {
 
 impl OldCopies for OldArchives {
     fn latest(&self, fid: Fid, file: &Attributes) -> Result<Vec<OldCopy>> {
-        let own = self.archives_of(file)?;
+        let own = self.archives_of(fid, file)?;
         let others = self.all().filter(|(_, archive)| !own.iter().any(|(_, own)| ptr::eq(*own, *archive)));
 
         let mut copies = Vec::new();
@@ -275,7 +284,7 @@ impl OldCopies for OldArchives {
             inode: None,
         };
 
-        for (id, archive) in self.archives_of(file)? {
+        for (id, archive) in self.archives_of(fid, file)? {
             let found = archive.destinations.restorable_copy(archive.owner, fid, &expected);
             if let Some((owner, copy)) = found.map_err(archive_error)? {
                 return Ok(Some(self.describe(id, archive, owner, &copy)));
