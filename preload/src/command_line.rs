@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use coordinatool_base::config::decode;
 use coordinatool_yaml::Node;
@@ -30,7 +30,8 @@ pub(crate) struct InvalidConfig {
 
 impl Options {
     pub(crate) fn of_this_process() -> Result<Self, InvalidConfig> {
-        let options = Self::parse(&std::fs::read("/proc/self/cmdline").unwrap_or_default());
+        let program = std::env::current_exe().unwrap_or_default();
+        let options = Self::parse(&program, &std::fs::read("/proc/self/cmdline").unwrap_or_default());
 
         // The copytool has read the file already, but may have changed its directory since. The file overrides the option.
         let Some(Ok(config)) = options.config.as_ref().map(std::fs::read) else { return Ok(options) };
@@ -39,11 +40,12 @@ impl Options {
     }
 
     /// Like getopt_long(3), this accepts abbreviations, and the last value wins.
-    fn parse(command_line: &[u8]) -> Self {
+    fn parse(program: &Path, command_line: &[u8]) -> Self {
         let mut options = Self::default();
         let mut arguments = command_line.split(|byte| *byte == 0);
+        let names = [program.as_os_str().as_bytes(), arguments.next().unwrap_or_default()];
         let is_lhsmtool_posix =
-            String::from_utf8_lossy(arguments.next().unwrap_or_default()).contains("lhsmtool_posix");
+            names.iter().any(|name| String::from_utf8_lossy(name).contains("lhsmtool_posix"));
 
         while let Some(argument) = arguments.next() {
             let mut parts = argument.splitn(2, |byte| *byte == b'=');
@@ -79,6 +81,11 @@ impl Options {
 
 /// Reads `archive_path` from the YAML file of `--config` (`ct_config_archive_path`).
 fn archive_path_in(config: &str) -> Result<Option<PathBuf>, InvalidConfig> {
+    let mut settings = config.lines().filter(|line| !line.trim_start().starts_with('#'));
+    if !settings.any(|line| line.contains("archive_path")) {
+        return Ok(None);
+    }
+
     // Unlike libyaml, the parser rejects a tab after a colon.
     match coordinatool_yaml::parse(&config.replace('\t', " "), 0) {
         Ok(settings) => Ok(settings.get("archive_path").and_then(Node::text).map(PathBuf::from)),
@@ -121,7 +128,10 @@ mod tests {
     use super::*;
 
     fn parse(arguments: &str) -> Options {
-        Options::parse(format!("/sbin/lhsmtool_posix {arguments} /mnt/lustre ").replace(' ', "\0").as_bytes())
+        Options::parse(
+            Path::new("/sbin/lhsmtool_posix"),
+            format!("copytool {arguments} /mnt/lustre ").replace(' ', "\0").as_bytes(),
+        )
     }
 
     #[test]
@@ -156,7 +166,10 @@ mod tests {
 
     #[test]
     fn the_options_of_another_copytool_are_not_judged() {
-        assert_eq!(Options::parse(b"lhsmd\0-config\0/etc/a\0-c\0b\0-C\0c"), Options::default());
+        assert_eq!(
+            Options::parse(Path::new("/sbin/lhsmd"), b"lhsmd\0-config\0/etc/a\0-c\0b\0-C\0c"),
+            Options::default()
+        );
     }
 
     #[test]
@@ -172,7 +185,9 @@ mod tests {
         ] {
             assert_eq!(archive_path_in(text), Ok(Some("/my archive".into())), "{text}");
         }
-        assert_eq!(archive_path_in("archive_format: v2"), Ok(None));
+        for text in ["", "archive_format: v2", "# archive_path: /a"] {
+            assert_eq!(archive_path_in(text), Ok(None), "{text}");
+        }
         assert_eq!(archive_path_in("archive_path: /a\narchive_path: /b").unwrap_err().line, 2);
     }
 

@@ -1,9 +1,10 @@
 //! Reads the mounts that a host has, and those that it should have.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -93,7 +94,9 @@ fn units_in(directory: &Path) -> Vec<ConfiguredMount> {
     let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let paths = entries.map_while(Result::ok).map(|entry| entry.path());
     let units = paths.filter(|path| path.extension().is_some_and(|extension| extension == "mount"));
-    units.filter_map(|unit| parse_unit(&fs::read_to_string(unit).ok()?)).collect()
+    units
+        .filter_map(|unit| parse_unit(unit.file_stem()?, &String::from_utf8_lossy(&fs::read(&unit).ok()?)))
+        .collect()
 }
 
 pub(crate) fn parse_fstab(fstab: &[u8]) -> Vec<ConfiguredMount> {
@@ -108,13 +111,35 @@ fn first_fields(line: &[u8]) -> [OsString; 4] {
     std::array::from_fn(|_| fields.next().unwrap_or_default())
 }
 
-/// Parses a unit of systemd.mount(5), in which the last assignment of a key counts.
-fn parse_unit(text: &str) -> Option<ConfiguredMount> {
+/// Parses a unit of systemd.mount(5), in which the last assignment of a key counts. `Where` is optional, and must agree
+/// with the unit's name. Returns `None` for a masked unit, which is empty.
+fn parse_unit(name: &OsStr, text: &str) -> Option<ConfiguredMount> {
+    if !text.contains("[Mount]") {
+        return None;
+    }
+
     let value_of = |wanted: &str| {
         let mut settings = text.lines().filter_map(|line| line.split_once('='));
-        settings.rfind(|(key, _)| key.trim() == wanted).map_or("", |(_, value)| value.trim())
+        settings.rfind(|(key, _)| key.trim() == wanted).map_or("", |(_, value)| value.trim()).into()
     };
-    ConfiguredMount::new(["What", "Where", "Type", "Options"].map(|key| value_of(key).into()))
+    ConfiguredMount::new([value_of("What"), path_of_unit(name), value_of("Type"), value_of("Options")])
+}
+
+/// Reverses `systemd-escape --path` (systemd.unit(5)).
+fn path_of_unit(name: &OsStr) -> OsString {
+    let mut path = vec![b'/'];
+    let mut rest = name.as_bytes();
+    while let [first, after @ ..] = rest {
+        let digits = rest.strip_prefix(br"\x").and_then(|code| std::str::from_utf8(code.get(..2)?).ok());
+        if let Some(byte) = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            path.push(byte);
+            rest = &rest[4..];
+        } else {
+            path.push(if *first == b'-' { b'/' } else { *first });
+            rest = after;
+        }
+    }
+    OsString::from_vec(path)
 }
 
 #[cfg(test)]
@@ -133,5 +158,16 @@ mod tests {
         let found: Vec<_> = mounts.map(|mount| (mount.point, mount.bind_source)).collect();
         let expected = [("/data/tape pool", None), ("/b", Some("/a")), ("/archive", Some("/nas"))];
         assert_eq!(found, expected.map(|(point, source)| (point.into(), source.map(PathBuf::from))));
+    }
+
+    #[test]
+    fn the_name_of_a_unit_is_its_mount_point_unless_it_is_masked() {
+        let etc = tempfile::tempdir().unwrap();
+        fs::write(etc.path().join(r"data-tape\x2dpool.mount"), b"# J\xfcrgen\n[Mount]\nWhat=nas:/\n")
+            .unwrap();
+        std::os::unix::fs::symlink("/dev/null", etc.path().join("masked.mount")).unwrap();
+
+        let points: Vec<_> = units_in(etc.path()).into_iter().map(|mount| mount.point).collect();
+        assert_eq!(points, [Path::new("/data/tape-pool")]);
     }
 }
