@@ -87,7 +87,8 @@ pub enum Obstacle {
     CompanionNotRunning {
         companion: GroupId,
     },
-    /// A group named in `apart_from` is on the host, or is about to start there.
+    /// A group is on the host, or is about to start there, that is named in `apart_from`, uses the same mount point, or
+    /// has an MGS too.
     OccupiedBy {
         other: GroupId,
         host: HostId,

@@ -34,7 +34,7 @@ impl Engine {
 
         // Another group, or one of this group's many hosts, may stop blocking this group. No event triggers a
         // reconciliation then, so poll. Only a group with rules, such as `apart_from` or a test, needs this.
-        let has_rules = group.rules != Default::default();
+        let has_rules = group.rules != Default::default() || self.groups.rivals_of(id).next().is_some();
         if has_rules && !waits.is_empty() {
             self.reconcile_no_later_than(&group, now.mono + self.config.settings.heartbeat_interval);
         }

@@ -181,7 +181,7 @@ impl PlannedFile {
                 report_invalid(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
             },
         )?;
-        loaded.warnings.iter().for_each(|warning| print_error(&warning.to_string()));
+        loaded.warnings.iter().for_each(|warning| print_error(&format!("warning: {warning}")));
         Ok(Self { path, text, extends_existing_file: draft.extends })
     }
 

@@ -10,6 +10,7 @@ use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::{Config, Group};
 
 use super::resources::Resources;
+use super::rivals;
 
 /// The part of a group's state that exists only in memory.
 #[derive(Debug)]
@@ -52,6 +53,7 @@ impl GroupEntry {
 pub(crate) struct Groups {
     entries: BTreeMap<GroupId, GroupEntry>,
     by_host: BTreeMap<HostId, BTreeSet<GroupId>>,
+    rivals: BTreeMap<GroupId, BTreeSet<GroupId>>,
     /// Groups to reconcile. With a thousand hosts, reconciling all groups after each of many losses would
     /// take longer than `detection_time`, and healthy hosts would count as lost while their heartbeats wait.
     marked: BTreeSet<GroupId>,
@@ -77,6 +79,11 @@ impl Groups {
     /// The groups that have a host as a candidate.
     pub(crate) fn of_host(&self, host: &HostId) -> impl Iterator<Item = &GroupId> + use<'_> {
         self.by_host.get(host).into_iter().flatten()
+    }
+
+    /// The groups with a target that has the same mount point as one of `group`, or that is an MGS too.
+    pub(crate) fn rivals_of(&self, group: &GroupId) -> impl Iterator<Item = &GroupId> + use<'_> {
+        self.rivals.get(group).into_iter().flatten()
     }
 
     /// Returns true if a group is fully running and not waiting. Successful monitors then trigger a
@@ -147,6 +154,7 @@ impl Groups {
 impl Groups {
     /// Adds and removes groups to match the configuration.
     pub(crate) fn configure(&mut self, config: &Config, now: Now) {
+        self.rivals = rivals::find(config);
         self.entries.retain(|id, _| config.groups.contains_key(id));
         for id in config.groups.keys() {
             self.entries.entry(id.clone()).or_insert_with(|| GroupEntry::new(now));

@@ -18,5 +18,6 @@ pub(crate) mod leadership;
 pub(crate) mod operations;
 pub(crate) mod protections;
 pub(crate) mod resources;
+mod rivals;
 pub(crate) mod service_nodes;
 pub(crate) mod stored;

@@ -245,5 +245,10 @@ fn a_standby_whose_own_target_has_the_same_mount_point_or_is_an_mgs_too() {
             harness.is_on("a-MDT0000", "h0") && harness.is_on("b-MDT0000", "h1")
         });
         assert_eq!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), has_alert, "{point} {mgs:?}");
+
+        harness.crash("h0");
+        harness.run(10 * MINUTE);
+        assert_eq!(harness.is_on("a-MDT0000", "h1"), !has_alert, "{point} {mgs:?}: {:?}", harness.log);
+        assert!(harness.is_on("b-MDT0000", "h1"));
     }
 }

@@ -27,7 +27,18 @@ impl View<'_> {
         for other in group.rules.apart_from.iter().filter_map(|id| self.config.groups.get(id)) {
             self.check_is_absent(other, host)?;
         }
-        Ok(())
+
+        match self.groups.rivals_of(&group.id).find(|rival| self.runs_or_starts_on(rival, host)) {
+            Some(rival) => Err(Obstacle::OccupiedBy { other: rival.clone(), host: host.clone() }),
+            None => Ok(()),
+        }
+    }
+
+    /// A failing probe does not count, because it would keep the other group from its own home host.
+    fn runs_or_starts_on(&self, group: &GroupId, host: &HostId) -> bool {
+        let planned = self.groups.get(group).and_then(|entry| entry.planned.as_ref());
+        let mut members = self.config.groups.get(group).into_iter().flat_map(|group| &group.members);
+        planned == Some(host) || members.any(|member| self.resources.is_running(member, host))
     }
 
     /// Checks that a group is neither on a host nor about to start there.

@@ -16,25 +16,14 @@ use coordinatool_ha_model::storage;
 use super::View;
 use crate::engine::parts::resources::{ObservedState, StateOnHost};
 
-/// What only one target on a host can have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Exclusive<'a> {
-    Mountpoint(&'a str),
-    Mgs,
-}
-
-/// The target that has each such thing on each host.
-type Holders<'a> = BTreeMap<(HostId, Exclusive<'a>), &'a ResourceId>;
-
 impl View<'_> {
     /// Returns the alerts for groups that cannot fail over. Groups share one alert if they run on the same
     /// host and have the same obstacles.
     pub(crate) fn failover_alerts(&self, now: Now) -> Vec<DetailedAlert> {
-        let holders = self.holders();
         let mut stranded: BTreeMap<(HostId, Vec<Obstacle>), Vec<&Group>> = BTreeMap::new();
         for group in self.config.groups.values().filter(|group| self.expects_failover(group)) {
             let Some(location) = self.current_host(group) else { continue };
-            if let Some(obstacles) = self.obstacles_on_all_others(now, group, &location, &holders) {
+            if let Some(obstacles) = self.obstacles_on_all_others(now, group, &location) {
                 stranded.entry((location, obstacles)).or_default().push(group);
             }
         }
@@ -54,13 +43,7 @@ impl View<'_> {
     }
 
     /// Returns the obstacle on each of a group's other hosts, or `None` if one of them can run the group.
-    fn obstacles_on_all_others(
-        &self,
-        now: Now,
-        group: &Group,
-        location: &HostId,
-        holders: &Holders<'_>,
-    ) -> Option<Vec<Obstacle>> {
+    fn obstacles_on_all_others(&self, now: Now, group: &Group, location: &HostId) -> Option<Vec<Obstacle>> {
         let others = || group.hosts().filter(|host| *host != location);
 
         // A start needs a proof from every host, so one failing probe is enough to block it.
@@ -70,41 +53,7 @@ impl View<'_> {
             return Some(failing_probes);
         }
 
-        let obstacle = |host| {
-            self.obstacle_on(now, group, location, host).or_else(|| self.rival_on(group, host, holders))
-        };
-        others().map(obstacle).collect()
-    }
-
-    fn holders(&self) -> Holders<'_> {
-        let mut holders = Holders::new();
-        for id in self.config.resources.keys() {
-            let Some(host) = self.resources.running_on(id) else { continue };
-            holders.extend(self.exclusive_needs(id).map(|need| ((host.clone(), need), id)));
-        }
-        holders
-    }
-
-    fn exclusive_needs(&self, id: &ResourceId) -> impl Iterator<Item = Exclusive<'_>> {
-        let spec = self.config.resources.get(id).map(|resource| &resource.spec);
-        let point = spec.filter(|spec| storage::is_target(spec)).and_then(storage::mountpoint);
-        let is_mgs = self.config.file_systems.values().any(|system| system.mgs.resource == *id);
-        point.map(Exclusive::Mountpoint).into_iter().chain(is_mgs.then_some(Exclusive::Mgs))
-    }
-
-    /// Finds a target on `host` beside which a member of the group cannot run.
-    fn rival_on(&self, group: &Group, host: &HostId, holders: &Holders<'_>) -> Option<Obstacle> {
-        for member in &group.members {
-            for need in self.exclusive_needs(member) {
-                let Some(rival) = holders.get(&(host.clone(), need)) else { continue };
-                let error = match need {
-                    Exclusive::Mountpoint(point) => format!("{rival} is mounted on {point} there"),
-                    Exclusive::Mgs => format!("{rival} is an MGS too, and a server can run only one"),
-                };
-                return Some(Obstacle::ProbeFailed { member: member.clone(), host: host.clone(), error });
-            }
-        }
-        None
+        others().map(|host| self.obstacle_on(now, group, location, host)).collect()
     }
 
     fn obstacle_on(&self, now: Now, group: &Group, location: &HostId, host: &HostId) -> Option<Obstacle> {
