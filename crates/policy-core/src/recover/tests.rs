@@ -115,6 +115,13 @@ fn another_archive_counts_only_with_a_copy_from_after_the_catalog() {
         assert_eq!(latest.stored.archive, ArchiveId(expected), "{second}");
     }
 
+    // The copy of another copytool has only an mtime, which is before the catalog's ctime here.
+    let mut later = own.clone();
+    (later.stored.archive, later.stored.mtime) = (ArchiveId(3), Timestamp(60));
+    later.is_of_unknown_file_system = true;
+    let copies = Copies { latest: Some(later), restorable: Some(own) };
+    assert!(choose(&copies, Fid::default(), &moved, Latest).unwrap().ignores_later_data);
+
     let only_stale = Copies { latest: Some(copy(CATALOGED)), restorable: None };
     assert_eq!(chosen(&moved, &only_stale, Latest), Some((100, Age::Unknown)));
 }

@@ -44,15 +44,23 @@ pub(super) fn choose(
     preference: Preference,
 ) -> Result<Choice> {
     // Usually this is the only lookup.
-    let latest =
-        if preference == Preference::OnlyOfCatalog { None } else { newest(copies.latest(fid, file)?, file) };
+    let candidates =
+        if preference == Preference::OnlyOfCatalog { Vec::new() } else { copies.latest(fid, file)? };
+    let latest = newest(candidates.clone(), file);
     let copy = choose_by_fid(copies, fid, file, latest.clone(), preference)?;
     let copy = copy.map(|(copy, age)| check_archive(copy, age, file));
     let copy = copy.and_then(|(copy, age)| check_file_system(copy, age, file));
 
     let chosen = copy.as_ref().map(|(copy, _)| copy);
-    let ignores_later_data = preference == Preference::Latest
-        && latest.is_some_and(|latest| may_have_later_data(&latest, chosen, file));
+    let lacks_latest = latest.is_some_and(|latest| may_have_later_data(&latest, chosen, file));
+
+    // `newest` cannot date the copy of another copytool if `cp -p` has set the file's mtime.
+    let is_outdated = |chosen: &OldCopy| !is_newer(chosen.stored, file);
+    let mut moved = candidates.iter().filter(|copy| !is_in_own_archive(copy, file));
+    let lacks_moved =
+        chosen.is_none_or(is_outdated) && moved.any(|copy| may_have_later_data(copy, chosen, file));
+
+    let ignores_later_data = preference == Preference::Latest && (lacks_latest || lacks_moved);
     Ok(Choice { copy, ignores_later_data })
 }
 
