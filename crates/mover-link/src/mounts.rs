@@ -11,10 +11,14 @@ use std::path::{Path, PathBuf};
 use coordinatool_base::mount_table::{MountEntry, parse_mountinfo, unescape};
 
 const FSTAB: &str = "/etc/fstab";
-/// The directories of the units that administrators and packages install (systemd.unit(5)).
-const UNIT_DIRECTORIES: [&str; 5] = [
+/// The directories of the units that administrators, generators and packages install (systemd.unit(5)).
+const UNIT_DIRECTORIES: [&str; 9] = [
+    "/run/systemd/transient",
+    "/run/systemd/generator.early",
     "/etc/systemd/system",
     "/run/systemd/system",
+    "/run/systemd/generator",
+    "/run/systemd/generator.late",
     "/usr/local/lib/systemd/system",
     "/usr/lib/systemd/system",
     "/lib/systemd/system",
@@ -114,14 +118,15 @@ fn first_fields(line: &[u8]) -> [OsString; 4] {
 /// Parses a unit of systemd.mount(5), in which the last assignment of a key counts. `Where` is optional, and must agree
 /// with the unit's name. Returns `None` for a masked unit, which is empty.
 fn parse_unit(name: &OsStr, text: &str) -> Option<ConfiguredMount> {
-    if !text.contains("[Mount]") {
-        return None;
-    }
-
-    let value_of = |wanted: &str| {
+    let value_of = |wanted: &str| -> OsString {
         let mut settings = text.lines().filter_map(|line| line.split_once('='));
         settings.rfind(|(key, _)| key.trim() == wanted).map_or("", |(_, value)| value.trim()).into()
     };
+
+    // The units that systemd has made from fstab are outdated after an edit.
+    if !text.contains("[Mount]") || value_of("SourcePath") == FSTAB {
+        return None;
+    }
     ConfiguredMount::new([value_of("What"), path_of_unit(name), value_of("Type"), value_of("Options")])
 }
 
@@ -161,9 +166,11 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_unit_is_its_mount_point_unless_it_is_masked() {
+    fn the_name_of_a_unit_is_its_mount_point_unless_it_is_masked_or_from_fstab() {
         let etc = tempfile::tempdir().unwrap();
         fs::write(etc.path().join(r"data-tape\x2dpool.mount"), b"# J\xfcrgen\n[Mount]\nWhat=nas:/\n")
+            .unwrap();
+        fs::write(etc.path().join("old.mount"), "[Unit]\nSourcePath=/etc/fstab\n[Mount]\nWhat=nas:/\n")
             .unwrap();
         std::os::unix::fs::symlink("/dev/null", etc.path().join("masked.mount")).unwrap();
 
