@@ -252,3 +252,18 @@ fn a_standby_whose_own_target_has_the_same_mount_point_or_is_an_mgs_too() {
         assert!(harness.is_on("b-MDT0000", "h1"));
     }
 }
+
+#[test]
+fn a_follower_that_must_stay_apart_from_the_group_on_the_standby() {
+    let mut config = pair();
+    add_group(&mut config, 1, "h0", &["h1"]);
+    add_group(&mut config, 2, "h1", &[]);
+    let rules = &mut Arc::make_mut(config.groups.get_mut("pool1").unwrap()).rules;
+    rules.together_with = Some("pool0".into());
+    rules.apart_from.insert("pool2".into());
+
+    let mut harness = Harness::new(config);
+    harness.runs_on("h0", "h0");
+    harness.run(MINUTE);
+    assert!(harness.has_alert(AlertKind::NoFailoverHost, "h0"));
+}

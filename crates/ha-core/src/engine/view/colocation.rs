@@ -23,34 +23,38 @@ impl View<'_> {
                 None => return Err(Obstacle::CompanionNotRunning { companion }),
             }
         }
-
-        for other in group.rules.apart_from.iter().filter_map(|id| self.config.groups.get(id)) {
-            self.check_is_absent(other, host)?;
-        }
-
-        match self.groups.rivals_of(&group.id).find(|rival| self.runs_or_starts_on(rival, host)) {
-            Some(rival) => Err(Obstacle::OccupiedBy { other: rival.clone(), host: host.clone() }),
-            None => Ok(()),
-        }
+        self.check_apart(group, host)
     }
 
-    /// A failing probe does not count, because it would keep the other group from its own home host.
-    fn runs_or_starts_on(&self, group: &GroupId, host: &HostId) -> bool {
-        let planned = self.groups.get(group).and_then(|entry| entry.planned.as_ref());
-        let mut members = self.config.groups.get(group).into_iter().flat_map(|group| &group.members);
-        planned == Some(host) || members.any(|member| self.resources.is_running(member, host))
+    /// Checks that no group is on a host with which `group` cannot share it.
+    pub(super) fn check_apart(&self, group: &Group, host: &HostId) -> Result<(), Obstacle> {
+        for other in &group.rules.apart_from {
+            self.check_is_absent(other, host, StateOnHost::may_be_active)?;
+        }
+
+        // A rival's failing probe does not count, because it would keep this group from its own home host.
+        for rival in self.groups.rivals_of(&group.id) {
+            self.check_is_absent(rival, host, StateOnHost::is_running_or_changing)?;
+        }
+        Ok(())
     }
 
     /// Checks that a group is neither on a host nor about to start there.
-    fn check_is_absent(&self, group: &Group, host: &HostId) -> Result<(), Obstacle> {
-        let planned = self.groups.get(&group.id).and_then(|entry| entry.planned.as_ref());
-        let mut states = group.members.iter().filter_map(|member| self.resources.state_of(member, host));
+    fn check_is_absent(
+        &self,
+        id: &GroupId,
+        host: &HostId,
+        is_there: fn(&StateOnHost) -> bool,
+    ) -> Result<(), Obstacle> {
+        let planned = self.groups.get(id).and_then(|entry| entry.planned.as_ref());
+        let members = self.config.groups.get(id).into_iter().flat_map(|group| &group.members);
+        let mut states = members.filter_map(|member| self.resources.state_of(member, host));
 
-        if planned == Some(host) || states.clone().any(StateOnHost::may_be_active) {
-            return Err(Obstacle::OccupiedBy { other: group.id.clone(), host: host.clone() });
+        if planned == Some(host) || states.clone().any(is_there) {
+            return Err(Obstacle::OccupiedBy { other: id.clone(), host: host.clone() });
         }
         if states.any(|observed| observed.state == ObservedState::Unknown) {
-            return Err(Obstacle::MayBeOccupiedBy { other: group.id.clone(), host: host.clone() });
+            return Err(Obstacle::MayBeOccupiedBy { other: id.clone(), host: host.clone() });
         }
         Ok(())
     }

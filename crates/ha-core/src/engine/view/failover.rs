@@ -58,8 +58,13 @@ impl View<'_> {
 
     fn obstacle_on(&self, now: Now, group: &Group, location: &HostId, host: &HostId) -> Option<Obstacle> {
         match self.can_run_on(now, group, host) {
+            Ok(()) => {}
             // The companion would fail over too, and has an alert of its own if it cannot.
-            Ok(()) | Err(Obstacle::CompanionElsewhere { .. } | Obstacle::CompanionNotRunning { .. }) => {}
+            Err(Obstacle::CompanionElsewhere { .. } | Obstacle::CompanionNotRunning { .. }) => {
+                if let Err(obstacle) = self.check_apart(group, host) {
+                    return Some(obstacle);
+                }
+            }
             Err(obstacle) => return Some(obstacle),
         }
 
