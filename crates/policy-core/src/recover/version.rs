@@ -53,13 +53,8 @@ pub(super) fn choose(
 
     let chosen = copy.as_ref().map(|(copy, _)| copy);
     let lacks_latest = latest.is_some_and(|latest| may_have_later_data(&latest, chosen, file));
-
-    // `newest` cannot date the copy of another copytool if `cp -p` has set the file's mtime.
-    let is_outdated = |chosen: &OldCopy| !is_newer(chosen.stored, file);
-    let mut moved = candidates.iter().filter(|copy| !is_in_own_archive(copy, file));
     let lacks_moved =
-        chosen.is_none_or(is_outdated) && moved.any(|copy| may_have_later_data(copy, chosen, file));
-
+        candidates.iter().any(|other| may_be_later_in_other_archive(other.stored, chosen, file));
     let ignores_later_data = preference == Preference::Latest && (lacks_latest || lacks_moved);
     Ok(Choice { copy, ignores_later_data })
 }
@@ -81,6 +76,17 @@ pub(super) fn newest(mut copies: Vec<OldCopy>, file: &Attributes) -> Option<OldC
         CopyRecord::Missing { .. } => 0,
     };
     copies.into_iter().rev().max_by_key(|copy| (copy.stored.written_at(), generation(copy)))
+}
+
+/// [`newest`] can be wrong unless our mover has written both copies, because `cp -p` sets the only date of the others.
+fn may_be_later_in_other_archive(other: StoredCopy, chosen: Option<&OldCopy>, file: &Attributes) -> bool {
+    let has_record = |copy: StoredCopy| matches!(copy.record, CopyRecord::Present { .. });
+    let (archive, mtime) = match chosen {
+        Some(chosen) if has_record(chosen.stored) && has_record(other) => return false,
+        Some(chosen) => (chosen.stored.archive, chosen.stored.mtime),
+        None => (file.hsm.archive, file.mtime),
+    };
+    other.archive != archive && other.mtime > mtime && !has_referenced_content(other, file)
 }
 
 fn is_in_own_archive(copy: &OldCopy, file: &Attributes) -> bool {
