@@ -549,8 +549,7 @@ impl<'a> Server<'a> {
         if hua == HUA_RELEASE {
             // Release the files one at a time, and stop at the first error.
             for (fid, _) in items {
-                self.wait_for_close(client, fid)?;
-                self.call(client, Call::Release { fid })?;
+                self.release(client, fid)?;
             }
             return Ok((0, Vec::new()));
         }
@@ -561,31 +560,35 @@ impl<'a> Server<'a> {
         self.done(client, Call::Request(call))
     }
 
-    /// Returns whether an open descriptor prevents a release.
-    ///
-    /// Since Lustre 2.15, only a lease or two writers do (LU-13668). The embedded Lustre cannot restore a file
-    /// that is accessed through an old descriptor, so it also refuses one writer, and a reader during an archive.
-    fn blocks_release(&self, client: ClientId, fid: Fid) -> bool {
-        let current = self.call(client, Call::CurrentAction { fid });
-        let is_archiving =
-            matches!(current, Ok(Answer::Action(current)) if current.action == Some(Action::Archive));
-
-        let tree = &self.shared.lock().tree;
-        tree.is_open(fid) && (is_archiving || tree.has_lease(fid) || tree.has_writer(fid))
-    }
-
-    /// Waits briefly for a file to be closed. A copytool closes the file only after the MDT has accepted the
+    /// Waits briefly for the file to be closed. A copytool closes the file only after the MDT has accepted the
     /// completion of the request. A user can request the release in between.
-    fn wait_for_close(&self, client: ClientId, fid: Fid) -> Result<(), Errno> {
+    fn release(&self, client: ClientId, fid: Fid) -> Result<Answer, Errno> {
         const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
         let start = Instant::now();
-        while self.blocks_release(client, fid) {
+        loop {
+            let current = self.call(client, Call::CurrentAction { fid });
+            let is_archiving =
+                matches!(current, Ok(Answer::Action(current)) if current.action == Some(Action::Archive));
+
+            // Since Lustre 2.15, only a lease or two writers prevent a release (LU-13668). The embedded Lustre cannot
+            // restore a file that is accessed through an old descriptor, so it also refuses one writer, and a reader
+            // during an archive.
+            let mut state = self.shared.lock();
+            let tree = &state.tree;
+            if !(tree.is_open(fid) && (is_archiving || tree.has_lease(fid) || tree.has_writer(fid))) {
+                // A writer can just have closed the file. Lustre marks it as dirty then (`mdt_add_dirty_flag`).
+                state.refresh(fid);
+                let pending = state.begin_call(client, self.cred, Call::Release { fid });
+                drop(state);
+                return self.finish(pending);
+            }
+            drop(state);
+
             if start.elapsed() > CLOSE_TIMEOUT {
                 return Err(Errno::BUSY);
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        Ok(())
     }
 
     fn import(&self, client: ClientId, fd: BorrowedFd<'_>, body: &Argument<'_>) -> Reply {

@@ -156,6 +156,25 @@ fn data_written_after_archiving_is_dirty_and_cannot_be_released() {
 }
 
 #[test]
+fn a_write_prevents_the_release_that_waits_for_its_close() {
+    use std::io::Write;
+    let sim = Sim::start(&[]);
+    let _copytool = sim.copytool(&[]);
+    let file = sim.file("f", b"one");
+    sim.archive(&file);
+
+    let mut open = std::fs::File::options().append(true).open(&file).unwrap();
+    let writer = std::thread::spawn(move || {
+        // The release must fail whenever the write happens. This delay only aims at its wait.
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        open.write_all(b", two").unwrap();
+    });
+    assert!(sim.request(HUA_RELEASE, &file, b"").is_err());
+    writer.join().unwrap();
+    assert_eq!(std::fs::read(&file).unwrap(), b"one, two");
+}
+
+#[test]
 fn a_reader_prevents_a_release_only_with_a_lease() {
     use std::os::fd::AsFd;
     let sim = Sim::start(&[]);
