@@ -1,5 +1,6 @@
 //! Reads the mounts that a host has, and those that it should have.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 use coordinatool_base::mount_table::{MountEntry, parse_mountinfo, unescape};
 
 const FSTAB: &str = "/etc/fstab";
-/// The directories of the units that administrators, generators and packages install (systemd.unit(5)).
+/// The directories of the units that administrators, generators and packages install, by precedence (systemd.unit(5)).
 const UNIT_DIRECTORIES: [&str; 9] = [
     "/run/systemd/transient",
     "/run/systemd/generator.early",
@@ -90,17 +91,31 @@ impl ConfiguredMount {
 /// Returns the mounts of fstab and of the mount units. A host need not have either.
 pub(crate) fn configured() -> Vec<ConfiguredMount> {
     let mut mounts = parse_fstab(&fs::read(FSTAB).unwrap_or_default());
-    mounts.extend(UNIT_DIRECTORIES.iter().flat_map(|directory| units_in(Path::new(directory))));
+    mounts.extend(units_in(&UNIT_DIRECTORIES.map(Path::new)));
     mounts
 }
 
-fn units_in(directory: &Path) -> Vec<ConfiguredMount> {
-    let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
-    let paths = entries.map_while(Result::ok).map(|entry| entry.path());
-    let units = paths.filter(|path| path.extension().is_some_and(|extension| extension == "mount"));
-    units
-        .filter_map(|unit| parse_unit(unit.file_stem()?, &String::from_utf8_lossy(&fs::read(&unit).ok()?)))
-        .collect()
+/// A unit overrides or masks its namesakes in the later directories.
+fn units_in(directories: &[&Path]) -> Vec<ConfiguredMount> {
+    let mut names = BTreeSet::new();
+    let mut mounts = Vec::new();
+    for directory in directories {
+        let Ok(entries) = fs::read_dir(directory) else { continue };
+        for path in entries.map_while(Result::ok).map(|entry| entry.path()) {
+            let (Some(name), Some(extension)) = (path.file_stem(), path.extension()) else { continue };
+            if extension != "mount" || !names.insert(name.to_owned()) {
+                continue;
+            }
+
+            // The units that systemd has made from fstab are outdated after an edit.
+            let content = fs::read(&path).unwrap_or_default();
+            let text = String::from_utf8_lossy(&content);
+            if !(directory.ends_with("generator") && setting(&text, "SourcePath") == FSTAB) {
+                mounts.extend(parse_unit(name, &text));
+            }
+        }
+    }
+    mounts
 }
 
 pub(crate) fn parse_fstab(fstab: &[u8]) -> Vec<ConfiguredMount> {
@@ -115,19 +130,20 @@ fn first_fields(line: &[u8]) -> [OsString; 4] {
     std::array::from_fn(|_| fields.next().unwrap_or_default())
 }
 
-/// Parses a unit of systemd.mount(5), in which the last assignment of a key counts. `Where` is optional, and must agree
-/// with the unit's name. Returns `None` for a masked unit, which is empty.
+/// Parses a unit of systemd.mount(5). `Where` is optional, and must agree with the unit's name. Returns `None` for a
+/// masked unit, which is empty.
 fn parse_unit(name: &OsStr, text: &str) -> Option<ConfiguredMount> {
-    let value_of = |wanted: &str| -> OsString {
-        let mut settings = text.lines().filter_map(|line| line.split_once('='));
-        settings.rfind(|(key, _)| key.trim() == wanted).map_or("", |(_, value)| value.trim()).into()
-    };
-
-    // The units that systemd has made from fstab are outdated after an edit.
-    if !text.contains("[Mount]") || value_of("SourcePath") == FSTAB {
+    if !text.contains("[Mount]") {
         return None;
     }
-    ConfiguredMount::new([value_of("What"), path_of_unit(name), value_of("Type"), value_of("Options")])
+    let [source, kind, options] = ["What", "Type", "Options"].map(|key| setting(text, key).into());
+    ConfiguredMount::new([source, path_of_unit(name), kind, options])
+}
+
+/// The last assignment of a key counts.
+fn setting<'a>(unit: &'a str, wanted: &str) -> &'a str {
+    let mut settings = unit.lines().filter_map(|line| line.split_once('='));
+    settings.rfind(|(key, _)| key.trim() == wanted).map_or("", |(_, value)| value.trim())
 }
 
 /// Reverses `systemd-escape --path` (systemd.unit(5)).
@@ -159,22 +175,29 @@ mod tests {
         fs::write(etc.path().join("archive.mount"), "[Mount]\nWhat=/nas\nWhere = /archive\nOptions=bind\n")
             .unwrap();
 
-        let mounts = parse_fstab(fstab.as_bytes()).into_iter().chain(units_in(etc.path()));
+        let mounts = parse_fstab(fstab.as_bytes()).into_iter().chain(units_in(&[etc.path()]));
         let found: Vec<_> = mounts.map(|mount| (mount.point, mount.bind_source)).collect();
         let expected = [("/data/tape pool", None), ("/b", Some("/a")), ("/archive", Some("/nas"))];
         assert_eq!(found, expected.map(|(point, source)| (point.into(), source.map(PathBuf::from))));
     }
 
     #[test]
-    fn the_name_of_a_unit_is_its_mount_point_unless_it_is_masked_or_from_fstab() {
-        let etc = tempfile::tempdir().unwrap();
-        fs::write(etc.path().join(r"data-tape\x2dpool.mount"), b"# J\xfcrgen\n[Mount]\nWhat=nas:/\n")
-            .unwrap();
-        fs::write(etc.path().join("old.mount"), "[Unit]\nSourcePath=/etc/fstab\n[Mount]\nWhat=nas:/\n")
-            .unwrap();
-        std::os::unix::fs::symlink("/dev/null", etc.path().join("masked.mount")).unwrap();
+    fn a_unit_counts_unless_it_is_masked_or_generated_from_fstab() {
+        let top = tempfile::tempdir().unwrap();
+        let [etc, generated] = ["system", "generator"].map(|name| top.path().join(name));
+        let from_fstab = &b"[Unit]\nSourcePath=/etc/fstab\n[Mount]\nWhat=nas:/\n"[..];
+        for (directory, name, text) in [
+            (&etc, "copied.mount", from_fstab),
+            (&etc, "masked.mount", b""),
+            (&generated, "masked.mount", b"[Mount]\nWhat=tank\n"),
+            (&generated, "old.mount", from_fstab),
+            (&generated, r"data-tape\x2dpool.mount", b"# J\xfcrgen\n[Mount]\nWhat=tank\n"),
+        ] {
+            fs::create_dir_all(directory).unwrap();
+            fs::write(directory.join(name), text).unwrap();
+        }
 
-        let points: Vec<_> = units_in(etc.path()).into_iter().map(|mount| mount.point).collect();
-        assert_eq!(points, [Path::new("/data/tape-pool")]);
+        let points: Vec<_> = units_in(&[&etc, &generated]).into_iter().map(|mount| mount.point).collect();
+        assert_eq!(points, ["/copied", "/data/tape-pool"].map(Path::new));
     }
 }
