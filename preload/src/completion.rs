@@ -50,6 +50,7 @@ pub(crate) unsafe fn end(
         0 if is_cancel => libc::ECANCELED,
         0 if has_wrong_size => libc::EBADMSG,
         0 if attempt.action == abi::HSMA_ARCHIVE && handle.has_lost_archive() => libc::ENODEV,
+        0 if attempt.action == abi::HSMA_ARCHIVE => handle.sync_copy(key.fid).err().unwrap_or(0),
         0 if attempt.action == abi::HSMA_RESTORE && handle.has_lost_archive() => libc::ENOENT,
         errval => errval,
     };

@@ -11,6 +11,7 @@ use coordinatool_base::error;
 use coordinatool_hsm_protocol::shim::{Level, Shim};
 use coordinatool_mover_link::archive_mount::WatchedArchive;
 use coordinatool_mover_link::{Config, Servers, net};
+use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{LL_HSM_MAX_ARCHIVES_PER_AGENT, hsm_copytool_private};
 
 use crate::command_line::Options;
@@ -19,7 +20,7 @@ use crate::engine::{Engine, NameLookup};
 use crate::lock::{Guard, PidLock};
 use crate::record::Record;
 use crate::shared::Shared;
-use crate::{attempts, clock, log, real};
+use crate::{attempts, clock, copy_sync, log, real};
 
 /// Differs from the magic numbers of liblustreapi and the C library, so that a function we do not wrap fails
 /// with EINVAL.
@@ -113,6 +114,15 @@ impl Handle {
         let Some(Err(error)) = self.archive.as_ref().map(WatchedArchive::check) else { return false };
         log::line(Level::Error, &format!("the copytool's request fails: {error}"));
         true
+    }
+
+    /// Logs an error, and returns its errno.
+    pub(crate) fn sync_copy(&self, fid: Fid) -> Result<(), c_int> {
+        let Some(archive) = &self.archive else { return Ok(()) };
+        copy_sync::sync(archive.root(), fid).map_err(|error| {
+            log::line(Level::Error, &format!("cannot sync the copy of {fid} in the archive: {error}"));
+            -negative_errno(&error)
+        })
     }
 
     /// Returns the handle behind a copytool pointer if this library created it.

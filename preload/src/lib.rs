@@ -18,6 +18,7 @@ mod children;
 mod clock;
 mod command_line;
 mod completion;
+mod copy_sync;
 mod descriptor;
 mod descriptors;
 mod engine;

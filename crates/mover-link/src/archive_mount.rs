@@ -51,6 +51,10 @@ impl WatchedArchive {
         Self { root: root.to_owned(), at_start: ArchiveMounts::of(root) }
     }
 
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
     /// This can hang like any call to the archive.
     pub fn check(&self) -> Result<(), NotMounted> {
         self.at_start.check()?;
