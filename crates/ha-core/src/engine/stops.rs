@@ -98,6 +98,13 @@ impl Engine {
             .collect();
         definitions.sort_by_key(|id| *id != current);
 
+        // The current definition cannot stop a target that is still on its old mount point.
+        let state_of = |definition| self.resources.state_of_definition(definition, host);
+        if state_of(current).is_some_and(|observed| observed.failed_stops > 0) {
+            definitions
+                .sort_by_key(|id| *id == current || !state_of(*id).is_some_and(StateOnHost::was_active));
+        }
+
         definitions
             .into_iter()
             .all(|definition| self.advance_stop_of_definition(pass, member, definition, host))

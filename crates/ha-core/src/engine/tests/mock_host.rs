@@ -46,6 +46,8 @@ pub(super) struct MockHost {
     pub(super) sealed_by: Option<ManagerRun>,
     pub(super) obeys: Option<ManagerId>,
     pub(super) active: BTreeSet<ResourceId>,
+    /// If set, a stop fails unless its definition has this mount point, or the resource is not active.
+    pub(super) mounted_on: Option<String>,
     pub(super) watchdog_ms: Option<u64>,
     /// The watchdog lease from the latest `Hello`.
     pub(super) lease_ms: Option<u64>,
@@ -91,6 +93,7 @@ impl MockHost {
             sealed_by: None,
             obeys: None,
             active: BTreeSet::new(),
+            mounted_on: None,
             watchdog_ms: None,
             lease_ms: None,
             codes: BTreeMap::new(),
@@ -185,11 +188,14 @@ impl MockHost {
         }
         let forced =
             self.codes.get(&(action, resource.clone())).copied().or(self.lacks_resource_agents.then_some(1));
+        let point = operation.resource.parameters.get("mountpoint");
+        let is_mounted_elsewhere = self.mounted_on.as_ref().is_some_and(|mounted| Some(mounted) != point);
         let code = forced.unwrap_or_else(|| match operation.action {
             Action::Start => {
                 self.active.insert(resource.clone());
                 0
             }
+            Action::Stop if is_mounted_elsewhere && self.active.contains(&resource) => 1,
             Action::Stop => {
                 self.active.remove(&resource);
                 self.monitor_codes.remove(&resource);

@@ -285,3 +285,23 @@ fn a_new_member_with_the_name_of_a_stopped_and_removed_group_does_not_stop_its_o
     harness.run(Duration::from_secs(30));
     assert!(harness.is_on("pool1", "h1") && !harness.group("pool1").stopped_by_operator);
 }
+
+#[test]
+fn a_target_gets_a_new_mount_point_without_a_fencing() {
+    let mounted_on = |point: &str| {
+        let mut config = super::configs::two_targets();
+        let target = std::sync::Arc::make_mut(config.resources.get_mut("a").unwrap());
+        target.spec.parameters.insert("mountpoint".to_owned(), point.to_owned());
+        config
+    };
+    let mut harness = Harness::new(mounted_on("/mnt/old"));
+    harness.until("both run", |harness| harness.is_on("a", "h0") && harness.is_on("b", "h1"));
+    harness.log.clear();
+
+    harness.host("h0").mounted_on = Some("/mnt/old".to_owned());
+    harness.submit(Command::Reload { config: Box::new(mounted_on("/mnt/new")) }).unwrap();
+    harness.run(Duration::from_secs(120));
+
+    assert!(harness.is_on("a", "h0") && harness.host("h0").alive, "{:?}", harness.log);
+    assert_eq!(harness.log.last().unwrap(), "start a h0");
+}

@@ -221,7 +221,7 @@ impl StateOnHost {
 
     /// Returns true if this manager has last seen the resource active here, or if the agent has started it and
     /// not stopped it. A new manager process has only the second source.
-    fn was_active(&self) -> bool {
+    pub(crate) fn was_active(&self) -> bool {
         self.was_last_active || self.needs_stop
     }
 
