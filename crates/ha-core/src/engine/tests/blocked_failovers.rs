@@ -267,3 +267,22 @@ fn a_follower_that_must_stay_apart_from_the_group_on_the_standby() {
     harness.run(MINUTE);
     assert!(harness.has_alert(AlertKind::NoFailoverHost, "h0"));
 }
+
+#[test]
+fn a_follower_whose_companion_would_choose_a_host_that_it_cannot_use() {
+    for (failover_hosts, has_alert) in [(["h1", "h2"], true), (["h2", "h1"], false)] {
+        let mut config = pair();
+        add_host(&mut config, 2);
+        add_group(&mut config, 0, "h0", &failover_hosts);
+        add_group(&mut config, 1, "h0", &failover_hosts);
+        add_group(&mut config, 2, "h1", &[]);
+        let rules = &mut Arc::make_mut(config.groups.get_mut("pool1").unwrap()).rules;
+        rules.together_with = Some("pool0".into());
+        rules.apart_from.insert("pool2".into());
+
+        let mut harness = Harness::new(config);
+        harness.runs_on("h0", "h0");
+        harness.run(MINUTE);
+        assert_eq!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), has_alert, "{failover_hosts:?}");
+    }
+}

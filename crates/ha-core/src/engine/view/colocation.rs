@@ -32,9 +32,10 @@ impl View<'_> {
             self.check_is_absent(other, host, StateOnHost::may_be_active)?;
         }
 
-        // A rival's failing probe does not count, because it would keep this group from its own home host.
+        // A failing probe alone does not count for a rival, because it would keep this group from its own home host.
+        let is_there = |observed: &StateOnHost| observed.is_running_or_changing() || observed.was_active();
         for rival in self.groups.rivals_of(&group.id) {
-            self.check_is_absent(rival, host, StateOnHost::is_running_or_changing)?;
+            self.check_is_absent(rival, host, is_there)?;
         }
         Ok(())
     }

@@ -53,6 +53,13 @@ impl View<'_> {
             return Some(failing_probes);
         }
 
+        // A follower can go only where its companion would.
+        let companion = group.rules.together_with.as_ref().and_then(|id| self.config.groups.get(id));
+        if let Some(Ok(host)) =
+            companion.map(|companion| self.best_host_except(now, companion, Some(location)))
+        {
+            return self.obstacle_on(now, group, location, &host).map(|obstacle| vec![obstacle]);
+        }
         others().map(|host| self.obstacle_on(now, group, location, host)).collect()
     }
 
