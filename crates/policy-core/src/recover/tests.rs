@@ -5,7 +5,7 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS};
 
 use super::Preference::{self, Latest, OfCatalog, OnlyOfCatalog};
 use super::from_copies::{ArchivedFile, tree_of};
-use super::version::{Age, choose, newest};
+use super::version::{Age, choose, may_be_later_in_other_archive, newest};
 use crate::Fid;
 use crate::file::{ArchiveId, Attributes, CopyReference, Hsm};
 use crate::ports::{CopyRecord, OldCopies, OldCopy, Result, StoredCopy};
@@ -124,6 +124,18 @@ fn another_archive_counts_only_with_a_copy_from_after_the_catalog() {
 
     let only_stale = Copies { latest: Some(copy(CATALOGED)), restorable: None };
     assert_eq!(chosen(&moved, &only_stale, Latest), Some((100, Age::Unknown)));
+}
+
+#[test]
+fn a_future_mtime_does_not_hide_a_later_copy_of_our_mover() {
+    let mut cataloged = file(ARCHIVED);
+    (cataloged.hsm.archive, cataloged.mtime, cataloged.reference) = (ArchiveId(2), Timestamp(900), None);
+    let mut own = copy(900);
+    (own.stored.archive, own.stored.record) = (ArchiveId(2), CopyRecord::Missing { checksum_of_zeros: 0 });
+
+    for (second, is_listed) in [(50, false), (200, true)] {
+        assert_eq!(may_be_later_in_other_archive(copy(second).stored, Some(&own), &cataloged), is_listed);
+    }
 }
 
 #[test]

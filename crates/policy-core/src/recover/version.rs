@@ -79,14 +79,19 @@ pub(super) fn newest(mut copies: Vec<OldCopy>, file: &Attributes) -> Option<OldC
 }
 
 /// [`newest`] can be wrong unless our mover has written both copies, because `cp -p` sets the only date of the others.
-fn may_be_later_in_other_archive(other: StoredCopy, chosen: Option<&OldCopy>, file: &Attributes) -> bool {
+pub(super) fn may_be_later_in_other_archive(
+    other: StoredCopy,
+    chosen: Option<&OldCopy>,
+    file: &Attributes,
+) -> bool {
     let has_record = |copy: StoredCopy| matches!(copy.record, CopyRecord::Present { .. });
     let (archive, mtime) = match chosen {
         Some(chosen) if has_record(chosen.stored) && has_record(other) => return false,
         Some(chosen) => (chosen.stored.archive, chosen.stored.mtime),
         None => (file.hsm.archive, file.mtime),
     };
-    other.archive != archive && other.mtime > mtime && !has_referenced_content(other, file)
+    let may_be_later = other.mtime > mtime || (has_record(other) && is_newer(other, file));
+    other.archive != archive && may_be_later && !has_referenced_content(other, file)
 }
 
 fn is_in_own_archive(copy: &OldCopy, file: &Attributes) -> bool {
