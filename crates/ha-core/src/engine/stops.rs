@@ -100,9 +100,10 @@ impl Engine {
 
         // The current definition cannot stop a target that is still on its old mount point.
         let state_of = |definition| self.resources.state_of_definition(definition, host);
+        let may_be_in_use =
+            |observed: &StateOnHost| observed.was_active() || observed.state == ObservedState::Unknown;
         if state_of(current).is_some_and(|observed| observed.failed_stops > 0) {
-            definitions
-                .sort_by_key(|id| *id == current || !state_of(*id).is_some_and(StateOnHost::was_active));
+            definitions.sort_by_key(|id| *id == current || !state_of(*id).is_some_and(may_be_in_use));
         }
 
         definitions

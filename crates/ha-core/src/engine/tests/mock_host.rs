@@ -46,7 +46,7 @@ pub(super) struct MockHost {
     pub(super) sealed_by: Option<ManagerRun>,
     pub(super) obeys: Option<ManagerId>,
     pub(super) active: BTreeSet<ResourceId>,
-    /// If set, a stop fails unless its definition has this mount point, or the resource is not active.
+    /// If set, an operation on an active resource fails unless its definition has this mount point. A stop clears it.
     pub(super) mounted_on: Option<String>,
     pub(super) watchdog_ms: Option<u64>,
     /// The watchdog lease from the latest `Hello`.
@@ -191,13 +191,14 @@ impl MockHost {
         let point = operation.resource.parameters.get("mountpoint");
         let is_mounted_elsewhere = self.mounted_on.as_ref().is_some_and(|mounted| Some(mounted) != point);
         let code = forced.unwrap_or_else(|| match operation.action {
+            _ if is_mounted_elsewhere && self.active.contains(&resource) => 1,
             Action::Start => {
                 self.active.insert(resource.clone());
                 0
             }
-            Action::Stop if is_mounted_elsewhere && self.active.contains(&resource) => 1,
             Action::Stop => {
                 self.active.remove(&resource);
+                self.mounted_on = None;
                 self.monitor_codes.remove(&resource);
                 0
             }

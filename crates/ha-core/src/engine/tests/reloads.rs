@@ -299,9 +299,10 @@ fn a_target_gets_a_new_mount_point_without_a_fencing() {
     harness.log.clear();
 
     harness.host("h0").mounted_on = Some("/mnt/old".to_owned());
+    harness.host("h0").started.insert("a".into());
     harness.submit(Command::Reload { config: Box::new(mounted_on("/mnt/new")) }).unwrap();
     harness.run(Duration::from_secs(120));
 
-    assert!(harness.is_on("a", "h0") && harness.host("h0").alive, "{:?}", harness.log);
+    assert!(harness.is_on("a", "h0") && harness.host("h0").alive, "{:?}", harness.waits("a"));
     assert_eq!(harness.log.last().unwrap(), "start a h0");
 }
