@@ -53,20 +53,40 @@ impl View<'_> {
             return Some(failing_probes);
         }
 
-        // A follower can go only where its companion would.
-        let companion = group.rules.together_with.as_ref().and_then(|id| self.config.groups.get(id));
-        if let Some(Ok(host)) =
-            companion.map(|companion| self.best_host_except(now, companion, Some(location)))
+        if let Some(companion) = group.rules.together_with.as_ref().and_then(|id| self.config.groups.get(id))
         {
-            return self.obstacle_on(now, group, location, &host).map(|obstacle| vec![obstacle]);
+            return self
+                .obstacle_for_follower(now, group, companion, location)
+                .map(|obstacle| vec![obstacle]);
         }
         others().map(|host| self.obstacle_on(now, group, location, host)).collect()
+    }
+
+    /// A follower can go only to the host on which its companion would end up.
+    fn obstacle_for_follower(
+        &self,
+        now: Now,
+        group: &Group,
+        companion: &Group,
+        location: &HostId,
+    ) -> Option<Obstacle> {
+        if self.is_stopped_by_operator(companion) {
+            return Some(Obstacle::CompanionNotRunning { companion: companion.id.clone() });
+        }
+
+        let mut others = self.preferred(companion).filter(|host| *host != location);
+        match others.find(|host| self.obstacle_on(now, companion, location, host).is_none()) {
+            Some(host) => self.obstacle_on(now, group, location, host),
+            None => {
+                Some(Obstacle::CompanionElsewhere { companion: companion.id.clone(), host: location.clone() })
+            }
+        }
     }
 
     fn obstacle_on(&self, now: Now, group: &Group, location: &HostId, host: &HostId) -> Option<Obstacle> {
         match self.can_run_on(now, group, host) {
             Ok(()) => {}
-            // The companion would fail over too, and has an alert of its own if it cannot.
+            // The companion would fail over too.
             Err(Obstacle::CompanionElsewhere { .. } | Obstacle::CompanionNotRunning { .. }) => {
                 if let Err(obstacle) = self.check_apart(group, host) {
                     return Some(obstacle);

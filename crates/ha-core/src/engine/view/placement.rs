@@ -119,7 +119,7 @@ impl View<'_> {
     }
 
     /// Returns the hosts of a group in order of preference. A host may appear more than once.
-    fn preferred<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a HostId> {
+    pub(super) fn preferred<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a HostId> {
         let entry = self.groups.get(&group.id);
         let last_host = entry.and_then(|entry| entry.last_host.as_ref());
         let planned = if group.rules.floats { entry.and_then(|entry| entry.planned.as_ref()) } else { None };
