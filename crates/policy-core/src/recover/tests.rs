@@ -127,6 +127,17 @@ fn another_archive_counts_only_with_a_copy_from_after_the_catalog() {
 }
 
 #[test]
+fn an_overwritten_copy_of_another_copytool_is_not_taken_for_that_of_the_catalog() {
+    let cataloged = Attributes { reference: None, ..file(ARCHIVED) };
+    for (second, age) in [(CATALOGED, Age::Same), (50, Age::Unknown)] {
+        let mut only = copy(second);
+        only.stored.record = CopyRecord::Missing { checksum_of_zeros: 0 };
+        let copies = Copies { latest: Some(only.clone()), restorable: Some(only) };
+        assert_eq!(chosen(&cataloged, &copies, OfCatalog), Some((second as i64, age)));
+    }
+}
+
+#[test]
 fn a_future_mtime_does_not_hide_a_later_copy_of_our_mover() {
     let mut cataloged = file(ARCHIVED);
     (cataloged.hsm.archive, cataloged.mtime, cataloged.reference) = (ArchiveId(2), Timestamp(900), None);

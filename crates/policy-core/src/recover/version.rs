@@ -181,6 +181,12 @@ fn choose_by_fid(
         if is_suspect(copy.stored, file) {
             return Ok(Some((copy, Age::Newer)));
         }
+
+        // Another copytool overwrites its copy, and `cp -p` can give the later version an earlier mtime.
+        let is_undated = matches!(copy.stored.record, CopyRecord::Missing { .. });
+        if preference == Preference::OfCatalog && is_undated && copy.stored.mtime != file.mtime {
+            return Ok(Some((copy, Age::Unknown)));
+        }
         return Ok(Some(same_unless_changed(copy, file)));
     }
 
