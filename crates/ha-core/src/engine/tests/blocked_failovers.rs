@@ -304,3 +304,23 @@ fn a_follower_whose_companion_is_stopped_or_has_only_one_host() {
         assert!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), "{is_stopped}");
     }
 }
+
+#[test]
+fn a_follower_must_be_able_to_use_each_host_that_its_companion_may_try() {
+    for (follower_lacks_on, has_alert) in [(Some("h1"), true), (Some("h2"), true), (None, false)] {
+        let mut config = pair();
+        add_host(&mut config, 2);
+        add_group(&mut config, 0, "h0", &["h1", "h2"]);
+        add_group(&mut config, 1, "h0", &["h1", "h2"]);
+        Arc::make_mut(config.groups.get_mut("pool1").unwrap()).rules.together_with = Some("pool0".into());
+
+        let mut harness = Harness::new(config);
+        harness.host("h1").facts.insert("ost0".into(), ProbeFact::NoMountpoint);
+        if let Some(host) = follower_lacks_on {
+            harness.host(host).facts.insert("ost1".into(), ProbeFact::NoMountpoint);
+        }
+        harness.runs_on("h0", "h0");
+        harness.run(MINUTE);
+        assert_eq!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), has_alert, "{follower_lacks_on:?}");
+    }
+}

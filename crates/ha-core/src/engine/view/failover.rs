@@ -74,13 +74,15 @@ impl View<'_> {
             return Some(Obstacle::CompanionNotRunning { companion: companion.id.clone() });
         }
 
-        let mut others = self.preferred(companion).filter(|host| *host != location);
-        match others.find(|host| self.obstacle_on(now, companion, location, host).is_none()) {
-            Some(host) => self.obstacle_on(now, group, location, host),
-            None => {
-                Some(Obstacle::CompanionElsewhere { companion: companion.id.clone(), host: location.clone() })
+        // The companion may stay on any host that it tries, up to the first on which it lacks nothing.
+        let others = self.preferred(companion).filter(|host| *host != location);
+        for host in others.filter(|host| self.can_run_on(now, companion, host).is_ok()) {
+            let obstacle = self.obstacle_on(now, group, location, host);
+            if obstacle.is_some() || self.obstacle_on(now, companion, location, host).is_none() {
+                return obstacle;
             }
         }
+        Some(Obstacle::CompanionElsewhere { companion: companion.id.clone(), host: location.clone() })
     }
 
     fn obstacle_on(&self, now: Now, group: &Group, location: &HostId, host: &HostId) -> Option<Obstacle> {
