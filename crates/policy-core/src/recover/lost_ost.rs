@@ -69,7 +69,8 @@ impl Replacer<'_> {
         }
 
         // An outdated copy is not used, because the file's other stripes can hold data that the copy lacks.
-        let copy = match version::choose(self.copies, file.fid, attributes, Preference::OfCatalog)?.copy {
+        let copy = match version::choose(self.copies, file.fid, attributes, Preference::OfPresentState)?.copy
+        {
             Some((copy, age)) if attributes.hsm.has_current_copy() && is_current(&copy, age, attributes) => {
                 copy
             }

@@ -134,6 +134,9 @@ fn an_overwritten_copy_of_another_copytool_is_not_taken_for_that_of_the_catalog(
         only.stored.record = CopyRecord::Missing { checksum_of_zeros: 0 };
         let copies = Copies { latest: Some(only.clone()), restorable: Some(only) };
         assert_eq!(chosen(&cataloged, &copies, OfCatalog), Some((second as i64, age)));
+
+        // The file has only been touched, because Lustre still has it as archived.
+        assert_eq!(chosen(&cataloged, &copies, Preference::OfPresentState), Some((second as i64, Age::Same)));
     }
 }
 

@@ -15,6 +15,8 @@ pub enum Preference {
     /// Accept no copy except the one that the catalog names. The archive now belongs to another file system,
     /// which uses the same FIDs, so any other copy may be of an unrelated file.
     OnlyOfCatalog,
+    /// Like `OfCatalog`, but the file's state comes from Lustre just now, so no copy can be later.
+    OfPresentState,
 }
 
 /// Whether a copy holds the version of the file that the catalog describes, an older one or a newer one.
@@ -286,7 +288,7 @@ fn has_referenced_content(copy: StoredCopy, file: &Attributes) -> bool {
 fn is_plausible(copy: StoredCopy, file: &Attributes, preference: Preference) -> bool {
     match preference {
         Preference::OnlyOfCatalog => copy.mtime == file.mtime,
-        Preference::Latest | Preference::OfCatalog => !is_newer(copy, file),
+        Preference::Latest | Preference::OfCatalog | Preference::OfPresentState => !is_newer(copy, file),
     }
 }
 
