@@ -43,7 +43,10 @@ done"""
 def apply_settings(site: Site) -> None:
     """site-settings.yaml replaces the keys that follow `fencing`, and `archive`."""
     kept = site.read("mgmt1", SITE_FILE).partition("\nha:")[0].replace(f"\narchive: {ARCHIVE}\n", "\n")
-    site.write("mgmt1", SITE_FILE, f"{kept}\n{(SOAK / 'site-settings.yaml').read_text()}")
+
+    # The warning about a fenced server lasts for this window, which must therefore be shorter than the patience.
+    settings = (SOAK / "site-settings.yaml").read_text().replace("window: 10m", "window: 3m")
+    site.write("mgmt1", SITE_FILE, f"{kept}\n{settings}")
     site.setup("apply -y")
 
 
