@@ -288,20 +288,25 @@ fn a_follower_whose_companion_would_choose_a_host_that_it_cannot_use() {
 }
 
 #[test]
-fn a_follower_whose_companion_is_stopped_or_has_only_one_host() {
-    for is_stopped in [true, false] {
+fn a_follower_whose_companion_is_stopped_unmanaged_or_has_only_one_host() {
+    for command in [
+        Some(Command::Stop { target: "pool0".into() }),
+        Some(Command::Unmanage { group: "pool0".into() }),
+        None,
+    ] {
+        let case = format!("{command:?}");
         let mut config = pair();
-        add_group(&mut config, 0, "h0", if is_stopped { &["h1"] } else { &[] });
+        add_group(&mut config, 0, "h0", if command.is_some() { &["h1"] } else { &[] });
         add_group(&mut config, 1, "h0", &["h1"]);
         Arc::make_mut(config.groups.get_mut("pool1").unwrap()).rules.together_with = Some("pool0".into());
 
         let mut harness = Harness::new(config);
         harness.runs_on("h0", "h0");
-        if is_stopped {
-            harness.submit(Command::Stop { target: "pool0".into() }).unwrap();
+        if let Some(command) = command {
+            harness.submit(command).unwrap();
         }
         harness.run(MINUTE);
-        assert!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), "{is_stopped}");
+        assert!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), "{case}");
     }
 }
 

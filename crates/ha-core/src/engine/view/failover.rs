@@ -70,19 +70,29 @@ impl View<'_> {
         companion: &Group,
         location: &HostId,
     ) -> Option<Obstacle> {
-        if self.is_stopped_by_operator(companion) {
-            return Some(Obstacle::CompanionNotRunning { companion: companion.id.clone() });
+        let id = companion.id.clone();
+        let companion_stays = match self.current_host(companion) {
+            Some(host) => Obstacle::CompanionElsewhere { companion: id, host },
+            None => Obstacle::CompanionNotRunning { companion: id },
+        };
+        if self.is_stopped_by_operator(companion) || !self.is_managed(&companion.id) {
+            return Some(companion_stays);
         }
 
-        // The companion may stay on any host that it tries, up to the first on which it lacks nothing.
+        // The companion may stay on any host that it tries, up to the first on which it lacks nothing. If it floats, the
+        // failover itself changes the order of its hosts.
+        let mut can_companion_move = false;
         let others = self.preferred(companion).filter(|host| *host != location);
         for host in others.filter(|host| self.can_run_on(now, companion, host).is_ok()) {
-            let obstacle = self.obstacle_on(now, group, location, host);
-            if obstacle.is_some() || self.obstacle_on(now, companion, location, host).is_none() {
-                return obstacle;
+            if let Some(obstacle) = self.obstacle_on(now, group, location, host) {
+                return Some(obstacle);
+            }
+            can_companion_move |= self.obstacle_on(now, companion, location, host).is_none();
+            if can_companion_move && !companion.rules.floats {
+                break;
             }
         }
-        Some(Obstacle::CompanionElsewhere { companion: companion.id.clone(), host: location.clone() })
+        if can_companion_move { None } else { Some(companion_stays) }
     }
 
     fn obstacle_on(&self, now: Now, group: &Group, location: &HostId, host: &HostId) -> Option<Obstacle> {
