@@ -329,3 +329,21 @@ fn a_follower_must_be_able_to_use_each_host_that_its_companion_may_try() {
         assert_eq!(harness.has_alert(AlertKind::NoFailoverHost, "h0"), has_alert, "{follower_lacks_on:?}");
     }
 }
+
+#[test]
+fn a_pool_that_has_vdevs_but_no_target_to_format() {
+    let vdevs = ", vdevs: [{type: mirror, disks: [{device: /dev/mapper/a, serial: a1}, {device: /dev/mapper/b, serial: b1}]}]";
+    for (vdevs, has_alert) in [(vdevs, true), ("", false)] {
+        let text = format!(
+            "hosts: [{{hostname: h0, fencing: [{{agent: fence_x, plug: 0}}]}},
+        {{hostname: h1, fencing: [{{agent: fence_x, plug: 1}}]}}]
+file_systems:
+- name: fs
+  zpools: [{{name: meta, hosts: [h0, h1]{vdevs}}}]
+  targets: [{{name: MDT0000, mgs: true, device: meta/mdt0}}]"
+        );
+        let mut harness = Harness::new(load(&text, "test").unwrap().config);
+        harness.run(MINUTE);
+        assert_eq!(harness.has_alert(AlertKind::TargetNotInService, "meta"), has_alert);
+    }
+}

@@ -44,6 +44,7 @@ impl View<'_> {
         alerts.extend(self.multi_mount_alerts());
         alerts.extend(self.service_node_alerts());
         alerts.extend(self.new_target_alerts());
+        alerts.extend(self.unused_pool_alerts());
         alerts.extend(self.unconfigured_target_alerts());
         alerts.extend(self.hsm_alerts(now));
 
@@ -536,6 +537,29 @@ impl View<'_> {
             );
             let since = self.leadership.started_at_wall();
             alerts.push(DetailedAlert::new(AlertKind::TargetNotInService, first.as_str(), text, since));
+        }
+        alerts
+    }
+
+    /// Returns alerts for the pools that are not in service, and that no command would create because they have no new
+    /// target.
+    fn unused_pool_alerts(&self) -> Vec<DetailedAlert> {
+        let mut has_new_target = BTreeMap::new();
+        for target in self.config.file_systems.values().flat_map(|system| &system.targets) {
+            let Some(pool) = self.config.pool_resource(target).map(|pool| &pool.spec.id) else { continue };
+            if self.groups.is_not_in_service(pool) {
+                *has_new_target.entry(pool).or_insert(false) |= plan::is_new(target, self.state);
+            }
+        }
+
+        let mut alerts = Vec::new();
+        for (pool, _) in has_new_target.into_iter().filter(|(_, has_new_target)| !has_new_target) {
+            let text = format!(
+                "pool {pool} is configured but not in service, and will not be started or failed over; if it exists, \
+                 remove its `vdevs`, or else give its targets `format: true`, and reload"
+            );
+            let since = self.leadership.started_at_wall();
+            alerts.push(DetailedAlert::new(AlertKind::TargetNotInService, pool.as_str(), text, since));
         }
         alerts
     }
