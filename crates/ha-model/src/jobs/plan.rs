@@ -1,6 +1,7 @@
 //! Translates an operator's command into jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
 
 use coordinatool_base::config::suggest::nearest;
 use coordinatool_ha_api::events::EventKind;
@@ -8,6 +9,7 @@ use coordinatool_ha_api::file_system::Role;
 use coordinatool_ha_api::file_system::parameters::Setting;
 use coordinatool_ha_api::file_system::zfs::pool_key;
 use coordinatool_ha_api::ids::{CommandId, HostId, ResourceId};
+use coordinatool_ha_api::reasons::join;
 
 use super::job::{Fact, Job, JobGoal, Place};
 use super::order::{JobOrder, ParameterOrder, Retirement};
@@ -21,6 +23,7 @@ use crate::file_system::zfs::creation::PoolChange;
 use crate::file_system::zfs::pool::NewPool;
 use crate::file_system::{FileSystem, Target, format};
 use crate::state::State;
+use crate::storage;
 
 /// The number of distinct values of [`Target::rank`].
 const RANKS: u32 = 4;
@@ -401,10 +404,13 @@ impl<'a> Planner<'a> {
         // A separate MGT keeps running for another file system that uses it. A combined MGS stops with its
         // MDT.
         let other_user = self.other_user_of_mgs(system);
-        let targets =
-            self.targets_in_service(system).filter(|target| other_user.is_none() || target.role != Role::Mgt);
-        let jobs = targets.map(|target| stop_job(target, stop_stage(target)));
-        let planned = Planned::new(EventKind::FsStop, &system.name, jobs.collect());
+        let targets: Vec<_> = self
+            .targets_in_service(system)
+            .filter(|target| other_user.is_none() || target.role != Role::Mgt)
+            .collect();
+        let jobs = targets.iter().map(|target| stop_job(target, stop_stage(target)));
+        let planned = Planned::new(EventKind::FsStop, &system.name, jobs.collect())
+            .note(self.note_on_dependents(&targets));
 
         let Some(other) = other_user else { return planned };
         let fate = if system.mgs.role == Role::Mgt { "keeps running" } else { "is stopped too" };
@@ -516,10 +522,48 @@ impl<'a> Planner<'a> {
         }
 
         if how == Retirement::NoNewObjects {
-            self.stop_new_objects(system, ost)
-        } else {
-            Ok(remove_ost(system, ost, how))
+            return self.stop_new_objects(system, ost);
         }
+        if let Some(dependent) = self.dependent_targets(&[ost]).first() {
+            return conflict(format!(
+                "{dependent} depends on {name}, and would stay stopped with it. Take it out of those `dependents`, \
+                 and reload."
+            ));
+        }
+        Ok(remove_ost(system, ost, how))
+    }
+
+    /// Returns the names of the other targets that a stop of `stopped` would stop too, except retired ones.
+    fn dependent_targets(&self, stopped: &[&Target]) -> Vec<&'a str> {
+        let resources = &self.config.resources;
+        let stopped: BTreeSet<_> = stopped.iter().map(|target| &target.resource).collect();
+        let names: BTreeMap<_, _> =
+            self.targets().map(|(_, target)| (&target.resource, target.name.as_str())).collect();
+
+        let mut dependents = Vec::new();
+        for (id, resource) in resources.iter().filter(|(_, resource)| storage::is_target(&resource.spec)) {
+            let mut ancestors =
+                iter::successors(resource.parent.as_ref(), |id| resources.get(*id)?.parent.as_ref());
+            let name = names.get(id).copied().unwrap_or(id.as_str());
+            if !stopped.contains(id)
+                && !self.state.retired.contains(name)
+                && ancestors.any(|id| stopped.contains(id))
+            {
+                dependents.push(name);
+            }
+        }
+        dependents
+    }
+
+    fn note_on_dependents(&self, stopped: &[&Target]) -> Option<String> {
+        let dependents = self.dependent_targets(stopped);
+        if dependents.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "these targets are stopped too, because they depend on one of the others: {}",
+            join(&dependents, ", ")
+        ))
     }
 
     fn stop_new_objects(&self, system: &'a FileSystem, ost: &Target) -> Result<Planned, Denied> {

@@ -158,3 +158,29 @@ fn an_unfinished_nid_change_is_found_by_its_jobs() {
     }
     assert_eq!(unfinished_nid_change("solo", &state), None);
 }
+
+#[test]
+fn a_target_that_depends_on_a_stopped_one_is_named() {
+    let text = "
+hosts: [{hostname: a}]
+resources:
+- {name: first, kind: lustre/Lustre, parameters: {target: /dev/o0, mountpoint: /o0}, dependents: [second]}
+- {name: second, kind: lustre/Lustre, parameters: {target: /dev/o1, mountpoint: /o1}, dependents: [foreign]}
+- {name: foreign, kind: lustre/Lustre, parameters: {target: /dev/x, mountpoint: /x}}
+resource_groups: [{root: first, home_host: a}]
+file_systems:
+- name: fs
+  targets:
+  - {name: MDT0000, mgs: true, hosts: [a], device: /dev/m}
+  - {name: OST0000, resource: first}
+  - {name: OST0001, resource: second}
+  - {name: OST0002, hosts: [a], device: /dev/o2}
+";
+    let config = load(text, "site").unwrap().config;
+    let plan = |order| plan(&order, &config, &State::default());
+    let retire = |target: &str| plan(JobOrder::Retire { target: target.into(), how: Retirement::Deactivate });
+
+    assert_eq!(retire("fs-OST0000").unwrap_err().kind, DeniedKind::Conflict);
+    assert!(retire("fs-OST0002").is_ok());
+    assert!(plan(JobOrder::Stop("fs".into())).unwrap().notes[0].ends_with(": foreign"));
+}
