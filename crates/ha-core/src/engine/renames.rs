@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
-use coordinatool_ha_model::config::{Config, Resource};
+use coordinatool_ha_model::config::{Config, Resource, with_ancestors};
 use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_ha_model::state::record::GroupFlags;
 use coordinatool_ha_model::state::{JobRecord, Record};
@@ -84,9 +84,8 @@ impl Engine {
     fn decisions_under(&self, config: &Config) -> Vec<FormerResource> {
         let mut former = Vec::new();
         for resource in config.resources.values() {
-            let mut lineage =
-                std::iter::successors(Some(resource), |child| config.resources.get(child.parent.as_ref()?));
-            let is_stopped = lineage.any(|resource| self.state.stopped.contains(&resource.spec.id));
+            let is_stopped =
+                with_ancestors(config, &resource.spec.id).any(|id| self.state.stopped.contains(id));
 
             if let Some(flags) = self.decisions(&resource.group, is_stopped) {
                 let hosts = config.hosts_of(resource).cloned().collect();

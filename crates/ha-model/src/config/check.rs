@@ -355,7 +355,5 @@ fn mounted_pool(resource: &Resource) -> Option<&str> {
 }
 
 fn depends_on(config: &Config, resource: &Resource, ancestor: &ResourceId) -> bool {
-    let mut ancestors =
-        std::iter::successors(resource.parent.as_ref(), |id| config.resources.get(*id)?.parent.as_ref());
-    ancestors.any(|id| id == ancestor)
+    super::with_ancestors(config, &resource.spec.id).skip(1).any(|id| id == ancestor)
 }

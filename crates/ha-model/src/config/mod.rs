@@ -27,6 +27,8 @@ mod shared;
 mod shared_fencing;
 mod storage_names;
 
+use coordinatool_ha_api::ids::ResourceId;
+
 pub use coordinatool_yaml::Problem;
 pub use difference::difference;
 pub use file_systems::mount_options::mount_options_to_copy;
@@ -39,3 +41,11 @@ pub use secrets::{displayed_value, is_secret, may_be_secret};
 pub use shared_fencing::{
     IPMI_AGENTS, SharedFenceDevice, shared_fence_devices, shared_fence_devices_by_host,
 };
+
+/// Returns a resource, its parent, and so on up to the root of its group.
+pub fn with_ancestors<'a>(
+    config: &'a Config,
+    resource: &'a ResourceId,
+) -> impl Iterator<Item = &'a ResourceId> {
+    std::iter::successors(Some(resource), |child| config.resources.get(*child)?.parent.as_ref())
+}

@@ -1,7 +1,6 @@
 //! Translates an operator's command into jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter;
 
 use coordinatool_base::config::suggest::nearest;
 use coordinatool_ha_api::events::EventKind;
@@ -15,7 +14,7 @@ use super::job::{Fact, Job, JobGoal, Place};
 use super::order::{JobOrder, ParameterOrder, Retirement};
 use super::task::{Change, OfflineWork, PluginAction};
 use crate::command::{Denied, DeniedKind};
-use crate::config::{Config, Group};
+use crate::config::{Config, Group, with_ancestors};
 use crate::file_system::format::Format;
 use crate::file_system::names::parse_target;
 use crate::file_system::zfs::attribute::Zpools;
@@ -541,13 +540,11 @@ impl<'a> Planner<'a> {
             self.targets().map(|(_, target)| (&target.resource, target.name.as_str())).collect();
 
         let mut dependents = Vec::new();
-        for (id, resource) in resources.iter().filter(|(_, resource)| storage::is_target(&resource.spec)) {
-            let mut ancestors =
-                iter::successors(resource.parent.as_ref(), |id| resources.get(*id)?.parent.as_ref());
+        for (id, _) in resources.iter().filter(|(_, resource)| storage::is_target(&resource.spec)) {
             let name = names.get(id).copied().unwrap_or(id.as_str());
             if !stopped.contains(id)
                 && !self.state.retired.contains(name)
-                && ancestors.any(|id| stopped.contains(id))
+                && with_ancestors(self.config, id).any(|id| stopped.contains(id))
             {
                 dependents.push(name);
             }

@@ -2,7 +2,7 @@
 
 use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::command::{Denial, DeniedKind};
-use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::config::{Group, with_ancestors};
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 
 use super::View;
@@ -176,7 +176,7 @@ impl View<'_> {
         &'a self,
         resource: &'a ResourceId,
     ) -> impl Iterator<Item = &'a ResourceId> {
-        std::iter::successors(Some(resource), |child| self.config.resources.get(*child)?.parent.as_ref())
+        with_ancestors(self.config, resource)
     }
 
     pub(crate) fn is_stopped_by_operator(&self, group: &Group) -> bool {
