@@ -23,7 +23,7 @@ const MAX_COMPONENTS: usize = 4096;
 pub struct NotMounted(PathBuf);
 
 /// An archive's directory, and the mounts that it needs.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct ArchiveMounts {
     /// The path to open. A relative one stays relative, because a later mount does not change the working directory.
     path: PathBuf,
@@ -60,7 +60,8 @@ impl WatchedArchive {
         self.at_start.check()?;
 
         // Since the start, fstab can have got an entry, and a link another target.
-        ArchiveMounts::of(&self.root).check()
+        let now = ArchiveMounts::of(&self.root);
+        if now == self.at_start { Ok(()) } else { now.check() }
     }
 }
 
