@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_model::command::{Command, PowerCommand};
-use coordinatool_ha_model::config::{Config, load};
+use coordinatool_ha_model::config::{Config, Rules, load};
 use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::protocol::ProbeFact;
 use coordinatool_ha_model::state::State;
@@ -15,6 +15,17 @@ use super::harness::{Harness, add_group, add_host, pair};
 use crate::engine::LostState;
 
 const MINUTE: Duration = Duration::from_secs(60);
+const TWO_HOSTS: &str = "hosts:
+- {hostname: h0, fencing: [{agent: fence_x, plug: 0}]}
+- {hostname: h1, fencing: [{agent: fence_x, plug: 1}]}";
+
+/// Adds pool1, which has its home on h0 and runs together with pool0. Returns its rules.
+fn add_follower<'a>(config: &'a mut Config, failover_hosts: &[&str]) -> &'a mut Rules {
+    add_group(config, 1, "h0", failover_hosts);
+    let rules = &mut Arc::make_mut(config.groups.get_mut("pool1").unwrap()).rules;
+    rules.together_with = Some("pool0".into());
+    rules
+}
 
 fn with_third_host() -> Config {
     let mut config = pair();
@@ -110,8 +121,7 @@ fn a_standby_without_the_disk_or_with_a_failed_state_disk() {
 #[test]
 fn a_follower_whose_resource_agent_is_missing_on_the_standby() {
     let mut config = pair();
-    add_group(&mut config, 1, "h0", &["h1"]);
-    Arc::make_mut(config.groups.get_mut("pool1").unwrap()).rules.together_with = Some("pool0".into());
+    add_follower(&mut config, &["h1"]);
     let mut harness = Harness::new(config);
     harness.runs_on("h0", "h0");
     harness.run(MINUTE);
@@ -208,8 +218,7 @@ fn a_standby_that_lacks_what_was_repaired_only_on_the_active_host() {
 fn a_standby_without_the_mount_point_of_a_target_in_a_pool() {
     for point in ["/mnt/ost", "/tank/ost"] {
         let text = format!(
-            "hosts: [{{hostname: h0, fencing: [{{agent: fence_x, plug: 0}}]}},
-        {{hostname: h1, fencing: [{{agent: fence_x, plug: 1}}]}}]
+            "{TWO_HOSTS}
 resources: [{{name: tank, kind: heartbeat/ZFS, parameters: {{pool: tank}}, dependents: [ost]}},
             {{name: ost, kind: lustre/Lustre, parameters: {{target: tank/ost, mountpoint: {point}}}}}]
 resource_groups: [{{root: tank, home_host: h0, failover_hosts: [h1]}}]"
@@ -224,8 +233,6 @@ resource_groups: [{{root: tank, home_host: h0, failover_hosts: [h1]}}]"
 
 #[test]
 fn a_standby_whose_own_target_has_the_same_mount_point_or_is_an_mgs_too() {
-    let hosts =
-        [0, 1].map(|n| format!("{{hostname: h{n}, fencing: [{{agent: fence_x, plug: {n}}}]}}")).join(",");
     let system = |name: &str, hosts: &str, point: &str, mgs: Option<&str>| {
         let (shared, is_mgs) =
             (mgs.map(|owner| format!("mgs: {owner}, ")).unwrap_or_default(), mgs.is_none());
@@ -239,7 +246,7 @@ fn a_standby_whose_own_target_has_the_same_mount_point_or_is_an_mgs_too() {
         [("/mnt/b", Some("a"), false), ("/mnt/a", Some("a"), true), ("/mnt/b", None, true)]
     {
         let systems = [system("a", "h0, h1", "/mnt/a", None), system("b", "h1, h0", point, mgs)].join(",");
-        let text = format!("hosts: [{hosts}]\nfile_systems: [{systems}]");
+        let text = format!("{TWO_HOSTS}\nfile_systems: [{systems}]");
         let mut harness = Harness::new(load(&text, "test").unwrap().config);
         harness.until("both run", |harness| {
             harness.is_on("a-MDT0000", "h0") && harness.is_on("b-MDT0000", "h1")
@@ -256,11 +263,8 @@ fn a_standby_whose_own_target_has_the_same_mount_point_or_is_an_mgs_too() {
 #[test]
 fn a_follower_that_must_stay_apart_from_the_group_on_the_standby() {
     let mut config = pair();
-    add_group(&mut config, 1, "h0", &["h1"]);
+    add_follower(&mut config, &["h1"]).apart_from.insert("pool2".into());
     add_group(&mut config, 2, "h1", &[]);
-    let rules = &mut Arc::make_mut(config.groups.get_mut("pool1").unwrap()).rules;
-    rules.together_with = Some("pool0".into());
-    rules.apart_from.insert("pool2".into());
 
     let mut harness = Harness::new(config);
     harness.runs_on("h0", "h0");
@@ -274,11 +278,8 @@ fn a_follower_whose_companion_would_choose_a_host_that_it_cannot_use() {
         let mut config = pair();
         add_host(&mut config, 2);
         add_group(&mut config, 0, "h0", &failover_hosts);
-        add_group(&mut config, 1, "h0", &failover_hosts);
+        add_follower(&mut config, &failover_hosts).apart_from.insert("pool2".into());
         add_group(&mut config, 2, "h1", &[]);
-        let rules = &mut Arc::make_mut(config.groups.get_mut("pool1").unwrap()).rules;
-        rules.together_with = Some("pool0".into());
-        rules.apart_from.insert("pool2".into());
 
         let mut harness = Harness::new(config);
         harness.runs_on("h0", "h0");
@@ -297,8 +298,7 @@ fn a_follower_whose_companion_is_stopped_unmanaged_or_has_only_one_host() {
         let case = format!("{command:?}");
         let mut config = pair();
         add_group(&mut config, 0, "h0", if command.is_some() { &["h1"] } else { &[] });
-        add_group(&mut config, 1, "h0", &["h1"]);
-        Arc::make_mut(config.groups.get_mut("pool1").unwrap()).rules.together_with = Some("pool0".into());
+        add_follower(&mut config, &["h1"]);
 
         let mut harness = Harness::new(config);
         harness.runs_on("h0", "h0");
@@ -316,8 +316,7 @@ fn a_follower_must_be_able_to_use_each_host_that_its_companion_may_try() {
         let mut config = pair();
         add_host(&mut config, 2);
         add_group(&mut config, 0, "h0", &["h1", "h2"]);
-        add_group(&mut config, 1, "h0", &["h1", "h2"]);
-        Arc::make_mut(config.groups.get_mut("pool1").unwrap()).rules.together_with = Some("pool0".into());
+        add_follower(&mut config, &["h1", "h2"]);
 
         let mut harness = Harness::new(config);
         harness.host("h1").facts.insert("ost0".into(), ProbeFact::NoMountpoint);
@@ -335,8 +334,7 @@ fn a_pool_that_has_vdevs_but_no_target_to_format() {
     let vdevs = ", vdevs: [{type: mirror, disks: [{device: /dev/mapper/a, serial: a1}, {device: /dev/mapper/b, serial: b1}]}]";
     for (vdevs, has_alert) in [(vdevs, true), ("", false)] {
         let text = format!(
-            "hosts: [{{hostname: h0, fencing: [{{agent: fence_x, plug: 0}}]}},
-        {{hostname: h1, fencing: [{{agent: fence_x, plug: 1}}]}}]
+            "{TWO_HOSTS}
 file_systems:
 - name: fs
   zpools: [{{name: meta, hosts: [h0, h1]{vdevs}}}]
