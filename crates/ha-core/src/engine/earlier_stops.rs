@@ -44,8 +44,8 @@ impl Engine {
         is_stopped_root || self.state.stopped.contains(&resource.spec.id)
     }
 
-    /// Call this after each probe. An earlier stop ends if someone has started the resource in the meantime. If nobody
-    /// has, it becomes an ordinary stop.
+    /// Call this after each probe. An earlier stop ends if someone has started the resource in the meantime. Otherwise
+    /// the stop stays in force.
     pub(super) fn settle_earlier_stop(&mut self, definition: DefinitionId) {
         let Some(entry) = self.resources.get(&definition).filter(|entry| entry.is_configured) else { return };
         let id = entry.spec.id.clone();

@@ -6,7 +6,7 @@ use coordinatool_ha_api::ids::{GroupId, HostId};
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::storage;
 
-/// What only one target on a host can have.
+/// A mount point or a role that only one target on a host can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Exclusive<'a> {
     /// A second mount would hide the first, whose monitor and stop then fail.

@@ -79,8 +79,8 @@ impl View<'_> {
             return Some(companion_stays);
         }
 
-        // The companion may stay on any host that it tries, up to the first on which it lacks nothing. If it floats, the
-        // failover itself changes the order of its hosts.
+        // The companion may stay on any host in its list, up to the first host with all its devices and mount points.
+        // A floating companion may end up on any host, because the failover changes the hosts' load.
         let mut can_companion_move = false;
         let others = self.preferred(companion).filter(|host| *host != location);
         for host in others.filter(|host| self.can_run_on(now, companion, host).is_ok()) {
@@ -120,7 +120,7 @@ impl View<'_> {
         for member in &group.members {
             let Some((_, definition)) = self.resources.definition_of(member) else { continue };
 
-            // The group's companion may provide a path if the active host has lacked it before the start too.
+            // The group's companion may provide a path that the active host has also lacked before the start.
             let lacks = |hosts: &BTreeSet<HostId>| {
                 hosts.contains(host) && !(group.rules.together_with.is_some() && hosts.contains(location))
             };
@@ -143,7 +143,7 @@ impl View<'_> {
         self.ancestors_of(member).any(|ancestor| !storage::is_target(ancestor))
     }
 
-    /// A mount point can be inside the file system of an ancestor. A pool does not count, because those of Lustre have
+    /// A mount point can be inside the file system of an ancestor. A pool does not count, because Lustre's pools have
     /// `canmount=off`.
     fn may_get_mountpoint_from_ancestor(&self, member: &ResourceId) -> bool {
         let point =
