@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::mounts::Mount;
 use super::pools::{self, PoolState};
-use super::root::Root;
+use super::root::{MountpointError, Root};
 use super::runner::environment;
 
 const ZPOOL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -129,6 +129,25 @@ pub(crate) async fn lacks_mountpoint(root: &Root, resource: &ResourceSpec) -> bo
 
     let (root, point) = (root.clone(), point.to_owned());
     tokio::task::spawn_blocking(move || is_missing(&root, &point)).await.unwrap_or(false)
+}
+
+/// Fails if a target other than `device` is mounted on `point`. A second mount would hide that target. Its monitor and
+/// its stop would then fail, and the host would be fenced.
+pub(crate) fn check_mountpoint_is_free(
+    root: &Root,
+    point: &str,
+    device: &str,
+) -> Result<(), MountpointError> {
+    let mounts = root.mountinfo()?;
+    let wanted = root.path(point).canonicalize().unwrap_or_else(|_| root.path(point));
+
+    // The mount table has resolved paths, so no other mount point needs a lookup, which could hang.
+    let mut targets = mounts.lines().filter_map(Mount::parse).filter(|mount| mount.target().is_some());
+    let Some(occupant) = targets.find(|mount| root.path(&mount.point) == wanted) else { return Ok(()) };
+    if find_mount(&mounts, device, |path| root.device_number(path)).as_ref() == Some(&occupant) {
+        return Ok(());
+    }
+    Err(MountpointError::Occupied { mountpoint: point.to_owned(), device: occupant.source })
 }
 
 /// Returns false for the name of a dataset.

@@ -28,6 +28,10 @@ pub(crate) enum MountpointError {
     Relative(String),
     #[error("cannot create the mount point {mountpoint}: {source}")]
     Create { mountpoint: String, source: io::Error },
+    #[error("the target on {device} is mounted on {mountpoint}; stop it, or choose another mount point")]
+    Occupied { mountpoint: String, device: String },
+    #[error(transparent)]
+    MountTable(#[from] MountTableError),
 }
 
 /// The server's root directory: `/`, except for a simulated machine.

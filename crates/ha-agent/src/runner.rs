@@ -16,7 +16,7 @@ use coordinatool_ha_model::config::Resource;
 use coordinatool_ha_model::multi_mount::Disk;
 use coordinatool_ha_model::ocf::environment as ocf;
 use coordinatool_ha_model::protocol::{Action, Operation, ProbeFact, ResourceSpec};
-use coordinatool_ha_model::{jobs, process};
+use coordinatool_ha_model::{jobs, process, storage};
 use coordinatool_system::program::{Keep, Output};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::net::unix::pipe;
@@ -249,6 +249,7 @@ impl OperationRunner {
         let resource_agent = tokio::task::spawn_blocking(move || -> Result<_, PrepareError> {
             if action == Action::Start {
                 prepare_target(&root, &resource)?;
+                refuse_occupied_mountpoint(&root, &resource)?;
             }
             Ok(resource_agent::find(&ocf_root, &resource)?)
         })
@@ -477,6 +478,15 @@ fn prepare_target(root: &Root, resource: &ResourceSpec) -> Result<(), Mountpoint
         root.make_mountpoint(mountpoint)?;
     }
     Ok(())
+}
+
+fn refuse_occupied_mountpoint(root: &Root, resource: &ResourceSpec) -> Result<(), MountpointError> {
+    match (storage::mountpoint(resource), storage::device(resource)) {
+        (Some(point), Some(device)) if storage::is_target(resource) => {
+            in_use::check_mountpoint_is_free(root, point, device)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the operation with `target` replaced by the device name in the mount table, if the target is

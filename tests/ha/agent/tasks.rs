@@ -339,6 +339,30 @@ fn a_mount_point_is_made_for_a_start_that_asks_for_it() {
     }
 }
 
+#[test]
+fn a_target_is_not_mounted_over_another_one() {
+    let mut server = Server::start("occupied");
+    server.write("dev/sdc", "");
+    server.write("proc/self/mountinfo", "40 28 0:61 / /mnt/ost1 ro - lustre /dev/sdc ro,svname=fs-OST0000\n");
+    let refusal = "the target on /dev/sdc is mounted on /mnt/ost1; stop it, or choose another mount point";
+
+    server.apply(Change::Format(target("--ost")));
+    assert_eq!(server.change(Change::FirstMount(target("--ost"))), (1, refusal.to_owned()));
+    assert_eq!(server.examine(&target("--ost")), "Formatted { tried: false }");
+
+    for (device, point, expected) in [
+        ("/dev/sdb", "/mnt/ost1/", Outcome::NotRun(refusal.to_owned())),
+        ("tank/ost1", "/mnt/ost1", Outcome::NotRun(refusal.to_owned())),
+        ("/dev/sdb", "/mnt/ost2", DONE),
+        ("/dev/sdc", "/mnt/ost1", DONE),
+    ] {
+        let parameters = [("device", device), ("directory", point), ("fstype", "lustre"), ("say", "lctl")];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let order = server.manager.order_of("test/Script", "a", Action::Start, parameters, None);
+        assert_eq!(server.manager.finished(order).outcome, expected, "{device} on {point}");
+    }
+}
+
 /// A loop device, detached on drop.
 struct Loop(PathBuf);
 

@@ -17,6 +17,7 @@ use super::devices::{Devices, PoolDisk};
 use super::signature::Inspection;
 use super::step::{Step, StepError};
 use super::{TaskPaths, capture, zfs};
+use crate::in_use;
 use crate::root::Root;
 use crate::task::{format_intents, signature};
 
@@ -177,9 +178,11 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
         Condition::Refused(why) => return Err(why.into()),
     };
 
+    step.paths.root.make_mountpoint(&wanted.mountpoint)?;
+    in_use::check_mountpoint_is_free(&step.paths.root, &wanted.mountpoint, path)?;
+
     // Store the stage before the mount. The MGS may register the target even if this host crashes during the
     // mount.
-    step.paths.root.make_mountpoint(&wanted.mountpoint)?;
     store_stage(step, wanted, Stage::Mounting).await?;
     let mut mounted = mount(step, wanted, &[]).await;
 
