@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_model::file_system::names::parse_target;
 use coordinatool_ha_model::protocol::{ProbeFact, ResourceSpec};
 use coordinatool_ha_model::storage;
 use coordinatool_system::program;
@@ -78,8 +80,19 @@ pub(crate) async fn wait_for_end_of_unmount(root: &Root, resource: &ResourceSpec
     }
 }
 
-/// Returns the mount of a resource's device, even if the device is mounted under another name.
-pub(crate) async fn mounted(root: &Root, resource: &ResourceSpec) -> Option<Mount> {
+/// Returns the mount that may be a resource's, even if its device is mounted under another name.
+async fn mounted(root: &Root, resource: &ResourceSpec) -> Option<Mount> {
+    mounted_as(root, resource, None).await
+}
+
+/// Returns the mount that a resource's operations may act on. A target with another label is left alone, although it still
+/// prevents the proof of a stop: the resource's name could be wrong.
+pub(crate) async fn own_mount(root: &Root, resource: &ResourceSpec) -> Option<Mount> {
+    mounted_as(root, resource, label_of(resource).map(str::to_owned)).await
+}
+
+/// `label` applies only to a mount that cannot be identified by its device.
+async fn mounted_as(root: &Root, resource: &ResourceSpec, label: Option<String>) -> Option<Mount> {
     let root = root.clone();
     let device = storage::device(resource)?.to_owned();
     let point =
@@ -92,11 +105,24 @@ pub(crate) async fn mounted(root: &Root, resource: &ResourceSpec) -> Option<Moun
         // returns, the links lead to a new node.
         found.or_else(|| {
             let mount = find_target_on(&mounts, &point?)?;
+            if mount.target().zip(label).is_some_and(|(found, label)| found.label != label) {
+                return None;
+            }
             (is_missing(&root, &device) || is_missing(&root, &mount.source)).then_some(mount)
         })
     };
     // Use a blocking thread: a hung file system must not delay heartbeats.
     tokio::task::spawn_blocking(find).await.ok()?
+}
+
+/// Returns the label of an MDT or OST from `ha.d`, whose resource the manager has named after it. The name of any other
+/// resource is the administrator's choice, and proves nothing.
+fn label_of(resource: &ResourceSpec) -> Option<&str> {
+    let name = resource.id.as_str();
+    match parse_target(name) {
+        Some((Some(_), Role::Mdt | Role::Ost, _)) if wants_mountpoint_made(resource) => Some(name),
+        _ => None,
+    }
 }
 
 /// Returns what this host has under the name of a Lustre target's block device.
@@ -120,15 +146,27 @@ pub(crate) fn wants_mountpoint_made(resource: &ResourceSpec) -> bool {
     resource.parameters.get("make_mountpoint").is_some_and(|value| value == "true")
 }
 
-/// Returns whether the start of a target would fail, because Lustre's resource agent does not create its mount point.
+/// Returns whether the start of a target would fail because of its mount point. Either another target is mounted there,
+/// or the directory is missing, which Lustre's resource agent does not create.
 pub(crate) async fn lacks_mountpoint(root: &Root, resource: &ResourceSpec) -> bool {
-    let Some(point) = storage::mountpoint(resource) else { return false };
-    if resource.kind != "lustre/Lustre" || wants_mountpoint_made(resource) {
-        return false;
-    }
+    let (root, resource) = (root.clone(), resource.clone());
+    let check = move || {
+        let Some(point) = storage::mountpoint(&resource) else { return false };
+        let must_exist = resource.kind == "lustre/Lustre" && !wants_mountpoint_made(&resource);
+        (must_exist && is_missing(&root, point))
+            || matches!(check_mountpoint_of(&root, &resource), Err(MountpointError::Occupied { .. }))
+    };
+    tokio::task::spawn_blocking(check).await.unwrap_or(false)
+}
 
-    let (root, point) = (root.clone(), point.to_owned());
-    tokio::task::spawn_blocking(move || is_missing(&root, &point)).await.unwrap_or(false)
+/// Applies [`check_mountpoint_is_free`] to a resource, if that is a target.
+pub(crate) fn check_mountpoint_of(root: &Root, resource: &ResourceSpec) -> Result<(), MountpointError> {
+    match (storage::mountpoint(resource), storage::device(resource)) {
+        (Some(point), Some(device)) if storage::is_target(resource) => {
+            check_mountpoint_is_free(root, point, device)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Fails if a target other than `device` is mounted on `point`. A second mount would hide that target. Its monitor and
@@ -269,7 +307,23 @@ mod tests {
 
             assert!(lacks_mountpoint(&root, &resource).await);
             fs::create_dir_all(root.path(point)).unwrap();
-            assert!(!lacks_mountpoint(&root, &resource).await);
+            let is_occupied = point == "/mnt/ost0";
+            assert_eq!(lacks_mountpoint(&root, &resource).await, is_occupied, "{point}");
+        }
+
+        // The stop of a target from `ha.d` does not unmount another one, and proves nothing either.
+        for (name, generated, expected) in
+            [("fs-OST0000", "true", true), ("new-OST0000", "true", false), ("new-OST0000", "false", true)]
+        {
+            let parameters = [
+                ("target", "/dev/disk/by-id/wwn-1"),
+                ("mountpoint", "/mnt/ost0"),
+                ("make_mountpoint", generated),
+            ];
+            let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            let resource = ResourceSpec { id: name.into(), kind: "lustre/Lustre".to_owned(), parameters };
+            assert_eq!(own_mount(&root, &resource).await.is_some(), expected, "{name} {generated}");
+            assert!(in_use(&root, &resource).await.is_some(), "{name} {generated}");
         }
 
         // The disk is back under a new node. If the old node exists too, it belongs to another disk.

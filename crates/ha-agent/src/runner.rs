@@ -16,7 +16,7 @@ use coordinatool_ha_model::config::Resource;
 use coordinatool_ha_model::multi_mount::Disk;
 use coordinatool_ha_model::ocf::environment as ocf;
 use coordinatool_ha_model::protocol::{Action, Operation, ProbeFact, ResourceSpec};
-use coordinatool_ha_model::{jobs, process, storage};
+use coordinatool_ha_model::{jobs, process};
 use coordinatool_system::program::{Keep, Output};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::net::unix::pipe;
@@ -249,7 +249,7 @@ impl OperationRunner {
         let resource_agent = tokio::task::spawn_blocking(move || -> Result<_, PrepareError> {
             if action == Action::Start {
                 prepare_target(&root, &resource)?;
-                refuse_occupied_mountpoint(&root, &resource)?;
+                in_use::check_mountpoint_of(&root, &resource)?;
             }
             Ok(resource_agent::find(&ocf_root, &resource)?)
         })
@@ -480,15 +480,6 @@ fn prepare_target(root: &Root, resource: &ResourceSpec) -> Result<(), Mountpoint
     Ok(())
 }
 
-fn refuse_occupied_mountpoint(root: &Root, resource: &ResourceSpec) -> Result<(), MountpointError> {
-    match (storage::mountpoint(resource), storage::device(resource)) {
-        (Some(point), Some(device)) if storage::is_target(resource) => {
-            in_use::check_mountpoint_is_free(root, point, device)
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Returns the operation with `target` replaced by the device name in the mount table, if the target is
 /// mounted.
 ///
@@ -499,7 +490,7 @@ async fn with_kernel_device_name(paths: &TaskPaths, operation: &Operation) -> Op
         return None;
     }
 
-    let mount = in_use::mounted(&paths.root, &operation.resource).await?;
+    let mount = in_use::own_mount(&paths.root, &operation.resource).await?;
     let mut adjusted = operation.clone();
     adjusted.resource.parameters.insert("target".to_owned(), mount.source);
 

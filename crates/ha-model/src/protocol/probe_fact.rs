@@ -11,7 +11,8 @@ pub enum ProbeFact {
     Device(String),
     /// The block device of a target does not exist on the host.
     NoDevice,
-    /// The mount point of a target does not exist on the host, and a start would not create it.
+    /// The mount point of a target does not exist on the host, and a start would not create it. Or another
+    /// target is mounted there.
     NoMountpoint,
     /// The agent cannot write to its state directory, so it would refuse a start.
     UnwritableState,

@@ -128,7 +128,7 @@ impl View<'_> {
                 return failure(member, "its device does not exist");
             }
             if lacks(&definition.hosts_without_mountpoint) && !self.may_get_mountpoint_from_ancestor(member) {
-                return failure(member, "its mount point does not exist");
+                return failure(member, "its mount point does not exist, or has another target");
             }
         }
         self.bad_probe(group, host, |observed| observed.state == ObservedState::NotInstalled)

@@ -28,7 +28,7 @@ pub(crate) struct Definition {
     pub storage: Option<StorageName>,
     /// The hosts on which the last probe has not found the target's block device.
     pub hosts_without_device: BTreeSet<HostId>,
-    /// The hosts on which the last probe has not found the target's mount point.
+    /// The hosts on which the last probe has found the target's mount point missing or occupied.
     pub hosts_without_mountpoint: BTreeSet<HostId>,
     /// Other definitions that may use the same storage as this one ([`crate::engine::same_storage`]). In each
     /// such pair, one definition is no longer configured.
