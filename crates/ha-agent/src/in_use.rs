@@ -41,14 +41,19 @@ pub(crate) async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<Strin
     Some(format!("{} is mounted on {}", mount.source, mount.point))
 }
 
-/// Describes a target that the kernel still has mounted, although this process's mount table does not list it.
+/// Describes a target that the kernel still has mounted, although this process's mount table does not show its device.
 async fn hidden_mount(root: &Root, resource: &ResourceSpec) -> Option<String> {
     if !storage::is_target(resource) {
         return None;
     }
 
     let (root, device) = (root.clone(), storage::device(resource)?.to_owned());
+    let label = label_of(resource).map(str::to_owned);
     let describe = move || {
+        if is_missing(&root, &device) {
+            let label = label.filter(|label| has_target(&root, label))?;
+            return Some(format!("{label} is still mounted, although {device} does not exist"));
+        }
         if !is_mounted_in_kernel(&root, &root.path(path_of(&device))).ok()? {
             return None;
         }
@@ -58,6 +63,15 @@ async fn hidden_mount(root: &Root, resource: &ResourceSpec) -> Option<String> {
         ))
     };
     tokio::task::spawn_blocking(describe).await.ok()?
+}
+
+/// Looks for an ldiskfs target by its label. Its directory in sysfs outlasts a lazy unmount (`osd_procfs_init` in
+/// `lustre/osd-ldiskfs/osd_lproc.c`).
+fn has_target(root: &Root, label: &str) -> bool {
+    let mounts = root.mountinfo().unwrap_or_default();
+    let mut targets = mounts.lines().filter_map(Mount::parse).filter_map(|mount| mount.target());
+    targets.any(|target| target.label == label)
+        || root.path("/sys/fs/lustre/osd-ldiskfs").join(label).exists()
 }
 
 /// Each mounted file system has a directory in sysfs (`ext4_register_sysfs` in Linux's `fs/ext4/sysfs.c`). That
@@ -104,7 +118,8 @@ async fn mounted_as(root: &Root, resource: &ResourceSpec, label: Option<String>)
         // A disk that drops off the bus stays mounted, but udev removes its node and its links. If the disk
         // returns, the links lead to a new node.
         found.or_else(|| {
-            let mount = find_target_on(&mounts, &point?)?;
+            let mount =
+                find_target_on(&root, &mounts, &point?).filter(|mount| mount.source.starts_with("/dev/"))?;
             if mount.target().zip(label).is_some_and(|(found, label)| found.label != label) {
                 return None;
             }
@@ -177,11 +192,7 @@ pub(crate) fn check_mountpoint_is_free(
     device: &str,
 ) -> Result<(), MountpointError> {
     let mounts = root.mountinfo()?;
-    let wanted = root.path(point).canonicalize().unwrap_or_else(|_| root.path(point));
-
-    // The mount table has resolved paths, so no other mount point needs a lookup, which could hang.
-    let mut targets = mounts.lines().filter_map(Mount::parse).filter(|mount| mount.target().is_some());
-    let Some(occupant) = targets.find(|mount| root.path(&mount.point) == wanted) else { return Ok(()) };
+    let Some(occupant) = find_target_on(root, &mounts, point) else { return Ok(()) };
     if find_mount(&mounts, device, |path| root.device_number(path)).as_ref() == Some(&occupant) {
         return Ok(());
     }
@@ -194,11 +205,11 @@ fn is_missing(root: &Root, device: &str) -> bool {
     path.is_absolute() && !root.path(path).exists()
 }
 
-fn find_target_on(mounts: &str, point: &str) -> Option<Mount> {
+fn find_target_on(root: &Root, mounts: &str, point: &str) -> Option<Mount> {
+    // The mount table has resolved paths, so its own mount points need no lookup, which could hang.
+    let wanted = root.path(point).canonicalize().unwrap_or_else(|_| root.path(point));
     let mut mounts = mounts.lines().filter_map(Mount::parse);
-    mounts.find(|mount| {
-        mount.point == point && mount.kind.starts_with("lustre") && mount.source.starts_with("/dev/")
-    })
+    mounts.find(|mount| mount.target().is_some() && root.path(&mount.point) == wanted)
 }
 
 /// Finds the mount of a block device by its device number, or of a dataset by its name. `device_number`
@@ -324,6 +335,22 @@ mod tests {
             let resource = ResourceSpec { id: name.into(), kind: "lustre/Lustre".to_owned(), parameters };
             assert_eq!(own_mount(&root, &resource).await.is_some(), expected, "{name} {generated}");
             assert!(in_use(&root, &resource).await.is_some(), "{name} {generated}");
+        }
+
+        // The mount point can be a link, and the target can be mounted elsewhere, or outside of the mount table.
+        std::os::unix::fs::symlink("mnt", root.path("/link")).unwrap();
+        fs::create_dir_all(root.path("/sys/fs/lustre/osd-ldiskfs/fs-OST0007")).unwrap();
+        for (name, point, expected) in [
+            ("r", "/link/ost0", true),
+            ("fs-OST0000", "/mnt/ost2", true),
+            ("fs-OST0007", "/mnt/ost2", true),
+            ("fs-OST0008", "/mnt/ost2", false),
+        ] {
+            let parameters =
+                [("target", "/dev/disk/by-id/wwn-1"), ("mountpoint", point), ("make_mountpoint", "true")];
+            let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            let resource = ResourceSpec { id: name.into(), kind: "lustre/Lustre".to_owned(), parameters };
+            assert_eq!(in_use(&root, &resource).await.is_some(), expected, "{name}");
         }
 
         // The disk is back under a new node. If the old node exists too, it belongs to another disk.
