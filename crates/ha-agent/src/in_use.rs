@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_model::file_system::format::MGS;
 use coordinatool_ha_model::file_system::names::parse_target;
 use coordinatool_ha_model::protocol::{ProbeFact, ResourceSpec};
 use coordinatool_ha_model::storage;
@@ -50,10 +51,14 @@ async fn hidden_mount(root: &Root, resource: &ResourceSpec) -> Option<String> {
     let (root, device) = (root.clone(), storage::device(resource)?.to_owned());
     let label = label_of(resource).map(str::to_owned);
     let describe = move || {
-        if is_missing(&root, &device) {
-            let label = label.filter(|label| has_target(&root, label))?;
-            return Some(format!("{label} is still mounted, although {device} does not exist"));
+        // The devices cannot be compared if one of them is gone. A disk that returns gets a new node.
+        if let Some(label) = label
+            && let Some(source) = source_of_target(&root, &label)
+            && (is_missing(&root, &device) || is_missing(&root, &source))
+        {
+            return Some(format!("{label} is still mounted from {source}"));
         }
+
         if !is_mounted_in_kernel(&root, &root.path(path_of(&device))).ok()? {
             return None;
         }
@@ -65,13 +70,17 @@ async fn hidden_mount(root: &Root, resource: &ResourceSpec) -> Option<String> {
     tokio::task::spawn_blocking(describe).await.ok()?
 }
 
-/// Looks for an ldiskfs target by its label. Its directory in sysfs outlasts a lazy unmount (`osd_procfs_init` in
-/// `lustre/osd-ldiskfs/osd_lproc.c`).
-fn has_target(root: &Root, label: &str) -> bool {
+/// Returns the device from which the target with this label is mounted. Sysfs still has it after a lazy unmount
+/// (`mntdev_show` in `lustre/osd-ldiskfs/osd_lproc.c`).
+fn source_of_target(root: &Root, label: &str) -> Option<String> {
     let mounts = root.mountinfo().unwrap_or_default();
     let mut targets = mounts.lines().filter_map(Mount::parse).filter_map(|mount| mount.target());
-    targets.any(|target| target.label == label)
-        || root.path("/sys/fs/lustre/osd-ldiskfs").join(label).exists()
+    if let Some(target) = targets.find(|target| target.label == label) {
+        return Some(target.device);
+    }
+
+    let device = fs::read_to_string(root.path(format!("/sys/fs/lustre/osd-ldiskfs/{label}/mntdev"))).ok()?;
+    Some(device.trim_end().to_owned())
 }
 
 /// Each mounted file system has a directory in sysfs (`ext4_register_sysfs` in Linux's `fs/ext4/sysfs.c`). That
@@ -130,13 +139,18 @@ async fn mounted_as(root: &Root, resource: &ResourceSpec, label: Option<String>)
     tokio::task::spawn_blocking(find).await.ok()?
 }
 
-/// Returns the label of an MDT or OST from `ha.d`, whose resource the manager has named after it. The name of any other
+/// Returns the label of a target from `ha.d`, whose resource the manager has named after it. The name of any other
 /// resource is the administrator's choice, and proves nothing.
 fn label_of(resource: &ResourceSpec) -> Option<&str> {
+    if !wants_mountpoint_made(resource) {
+        return None;
+    }
+
     let name = resource.id.as_str();
-    match parse_target(name) {
-        Some((Some(_), Role::Mdt | Role::Ost, _)) if wants_mountpoint_made(resource) => Some(name),
-        _ => None,
+    match parse_target(name)? {
+        (None, ..) => None,
+        (Some(_), Role::Mgt, _) => Some(MGS),
+        (Some(_), Role::Mdt | Role::Ost, _) => Some(name),
     }
 }
 
@@ -339,11 +353,16 @@ mod tests {
 
         // The mount point can be a link, and the target can be mounted elsewhere, or outside of the mount table.
         std::os::unix::fs::symlink("mnt", root.path("/link")).unwrap();
-        fs::create_dir_all(root.path("/sys/fs/lustre/osd-ldiskfs/fs-OST0007")).unwrap();
+        for label in ["fs-OST0007", "MGS"] {
+            let directory = root.path("/sys/fs/lustre/osd-ldiskfs").join(label);
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join("mntdev"), "/dev/sdh\n").unwrap();
+        }
         for (name, point, expected) in [
             ("r", "/link/ost0", true),
             ("fs-OST0000", "/mnt/ost2", true),
             ("fs-OST0007", "/mnt/ost2", true),
+            ("fs-MGT", "/mnt/ost2", true),
             ("fs-OST0008", "/mnt/ost2", false),
         ] {
             let parameters =
@@ -357,9 +376,13 @@ mod tests {
         let parameters = [("target", "/dev/sdc"), ("mountpoint", "/mnt/ost0")];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let resource = ResourceSpec { id: "r".into(), kind: "lustre/Lustre".to_owned(), parameters };
+        let parameters = [("target", "/dev/sdc"), ("mountpoint", "/mnt/ost2"), ("make_mountpoint", "true")];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let mounted_elsewhere = ResourceSpec { id: "fs-OST0000".into(), parameters, ..resource.clone() };
         fs::create_dir_all(root.path("/dev/mapper")).unwrap();
         for (node, expected) in [("/dev/sdc", true), ("/dev/mapper/ost0", false)] {
             fs::write(root.path(node), "").unwrap();
+            assert_eq!(in_use(&root, &mounted_elsewhere).await.is_some(), expected, "{node}");
             assert_eq!(in_use(&root, &resource).await.is_some(), expected, "{node}");
         }
     }
