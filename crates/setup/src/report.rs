@@ -168,7 +168,8 @@ pub(crate) struct ClosedPort {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Warning {
     #[error(
-        "{0} is not mounted at boot, so the services may not return after a reboot; add it to /etc/fstab"
+        "{0} is not mounted at boot, so the services may not return after a reboot; add it to /etc/fstab, and run \
+         `systemctl daemon-reload`"
     )]
     NotMountedAtBoot(String),
     #[error("the archive's file system is not mounted on {0}; run `mount {0}`")]
