@@ -139,6 +139,22 @@ async fn mounted_as(root: &Root, resource: &ResourceSpec, label: Option<String>)
     tokio::task::spawn_blocking(find).await.ok()?
 }
 
+/// Describes a manual mount that leaves a target or its MGS out of service (`server_fill_super` in
+/// `lustre/target/tgt_mount.c`). Resource agents report such a target as running.
+pub(crate) async fn out_of_service(root: &Root, resource: &ResourceSpec) -> Option<String> {
+    let mount = own_mount(root, resource).await?;
+    let target = mount.target()?;
+
+    // The kernel shows `nosvc` for every separate MGT.
+    let harmful: &[&str] = if target.label == MGS { &["nomgs"] } else { &["nosvc", "nomgs"] };
+    let is_configured = |option: &str| {
+        resource.parameters.values().any(|value| value.split([',', ' ']).any(|word| word.ends_with(option)))
+    };
+    let option =
+        mount.options.split(',').find(|option| harmful.contains(option) && !is_configured(option))?;
+    Some(format!("{} is mounted with the option {option}", target.label))
+}
+
 /// Returns the label of a target from `ha.d`, whose resource the manager has named after it. The name of any other
 /// resource is the administrator's choice, and proves nothing.
 fn label_of(resource: &ResourceSpec) -> Option<&str> {
@@ -384,6 +400,28 @@ mod tests {
             fs::write(root.path(node), "").unwrap();
             assert_eq!(in_use(&root, &mounted_elsewhere).await.is_some(), expected, "{node}");
             assert_eq!(in_use(&root, &resource).await.is_some(), expected, "{node}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_mount_without_its_service_is_found() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = Root(directory.path().to_owned());
+        fs::create_dir_all(root.path("/proc/self")).unwrap();
+
+        for (shown, configured, expected) in [
+            ("svname=fs-MDT0000,mgs", "", false),
+            ("svname=fs-MDT0000,nosvc,mgs", "", true),
+            ("svname=fs-MDT0000,nomgs,mgs", "", true),
+            ("svname=fs-MDT0000,nomgs,mgs", "-o acl,nomgs", false),
+            ("svname=MGS,nosvc,mgs", "", false),
+        ] {
+            let mounts = format!("41 28 0:62 / /mnt/m ro - lustre tank/m ro,{shown}\n");
+            fs::write(root.path("/proc/self/mountinfo"), mounts).unwrap();
+            let parameters = [("target", "tank/m"), ("mountpoint", "/mnt/m"), ("mountoptions", configured)];
+            let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            let resource = ResourceSpec { id: "r".into(), kind: "lustre/Lustre".to_owned(), parameters };
+            assert_eq!(out_of_service(&root, &resource).await.is_some(), expected, "{shown} {configured}");
         }
     }
 

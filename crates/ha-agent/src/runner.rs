@@ -202,8 +202,8 @@ impl OperationRunner {
         facts
     }
 
-    /// Runs the resource agent, and verifies a report that the resource is stopped: if the storage is in use
-    /// on this host, "not running" becomes a failure.
+    /// Runs the resource agent, and verifies its report. "Not running" becomes a failure if the storage is in use
+    /// on this host, and so does "running" if a target is out of service.
     async fn execute_and_verify(
         &self,
         operation_id: OperationId,
@@ -213,6 +213,14 @@ impl OperationRunner {
         let adjusted = with_kernel_device_name(&self.paths, operation).await;
         let (outcome, reason) =
             self.execute(operation_id, adjusted.as_ref().unwrap_or(operation), prepared).await;
+
+        // Only a monitor fails for this. A probe must find the target, so that the manager then remounts it.
+        if matches!(operation.action, Action::Monitor { .. })
+            && outcome.succeeded()
+            && let Some(how) = in_use::out_of_service(&self.paths.root, &operation.resource).await
+        {
+            return (GENERIC_FAILURE, how);
+        }
         override_if_storage_in_use(&self.paths.root, operation, outcome, reason).await
     }
 
