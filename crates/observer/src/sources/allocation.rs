@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_observer_api::targets::{Backlog, Flags, Pools, Restriction, RestrictionReason};
 use rustix::io::Errno;
 
+use super::connections;
 use crate::parameters::{Device, DeviceState, Parameters};
 
 /// Reads the flags from the parameter directories of a target's service and backing device.
@@ -30,21 +31,27 @@ pub(crate) fn restriction(
     max_create_count: Option<u64>,
 ) -> Option<Restriction> {
     // Only the devices for OSTs have `max_create_count` and `prealloc_status` (lustre/osp/lproc_osp.c).
-    let status = || parameters.text(&format!("osp/{osp}/prealloc_status"))?.trim().parse::<i32>().ok();
     let reason = match (active, max_create_count) {
         (Some(0), _) => RestrictionReason::Deactivated,
         (_, Some(0)) => RestrictionReason::NoCreate,
-        (_, Some(_)) => reason_of_status(status()?)?,
+        (_, Some(_)) => reason_of_status(parameters, osp)?,
         _ => return None,
     };
     Some(Restriction { target: target_of(osp)?, osp: osp.to_owned(), reason })
 }
 
-/// `status` is the result of the latest request for new objects (`osp_precreate_send`, lustre/osp/osp_precreate.c).
-fn reason_of_status(status: i32) -> Option<RestrictionReason> {
-    // A device starts with EAGAIN, and has the others while it has no connection (`osp_import_event`).
+/// Reads the result of the latest request for new objects (`osp_precreate_send`, lustre/osp/osp_precreate.c).
+fn reason_of_status(parameters: &Parameters, osp: &str) -> Option<RestrictionReason> {
+    let status: i32 = parameters.text(&format!("osp/{osp}/prealloc_status"))?.trim().parse().ok()?;
+    if status == 0 {
+        return None;
+    }
+
+    // A device starts with EAGAIN, and has the others while it has no connection (`osp_import_event`). Lustre 2.15
+    // can miss a very quick connection, and then keeps waiting for one (LU-15046).
     let is = |errno: Errno| status == -errno.raw_os_error();
-    if status == 0 || [Errno::AGAIN, Errno::NODEV, Errno::NOTCONN].into_iter().any(is) {
+    let awaits_connection = [Errno::AGAIN, Errno::NODEV, Errno::NOTCONN].into_iter().any(is);
+    if awaits_connection && !connections::is_connected_to_ost(parameters, osp) {
         return None;
     }
     Some(if is(Errno::NOSPC) { RestrictionReason::NoSpace } else { RestrictionReason::CreateFails })
@@ -107,7 +114,36 @@ fn mdt_of(restriction: &Restriction) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::mem::discriminant;
+
     use super::*;
+
+    #[test]
+    fn only_a_disconnected_mdt_may_wait_for_its_connection() {
+        for (status, state, expected) in [
+            ("0", "FULL", None),
+            ("-11", "CONNECTING", None),
+            ("-19", "REPLAY_WAIT", None),
+            ("-11", "FULL", Some(RestrictionReason::CreateFails)),
+            ("-19", "FULL", Some(RestrictionReason::CreateFails)),
+            ("-5", "DISCONN", Some(RestrictionReason::CreateFails)),
+            ("-28", "FULL", Some(RestrictionReason::NoSpace)),
+        ] {
+            let osp = "fs-OST0002-osc-MDT0000";
+            let root = tempfile::tempdir().unwrap();
+            let directory = root.path().join("sys/fs/lustre/osp").join(osp);
+            std::fs::create_dir_all(&directory).unwrap();
+            std::fs::write(directory.join("prealloc_status"), status).unwrap();
+            std::fs::write(directory.join("ost_server_uuid"), format!("fs-OST0002_UUID\t{state}\n")).unwrap();
+
+            let found = restriction(&Parameters::below(root.path()), osp, Some(1), Some(20_000));
+            assert_eq!(
+                found.map(|found| discriminant(&found.reason)),
+                expected.as_ref().map(discriminant),
+                "{status} {state}"
+            );
+        }
+    }
 
     #[test]
     fn an_mdt_that_stops_has_no_restrictions() {

@@ -59,6 +59,12 @@ pub(crate) fn of(parameters: &Parameters, owner: ConnectionOwner) -> Vec<Connect
     connections
 }
 
+/// Returns whether an MDT's device `osp` is connected to its OST, and has finished its recovery.
+pub(super) fn is_connected_to_ost(parameters: &Parameters, osp: &str) -> bool {
+    let text = parameters.text(&format!("osp/{osp}/ost_server_uuid"));
+    matches!(text.as_deref().and_then(parse), Some((_, "FULL")))
+}
+
 /// Parses `TARGET_UUID STATE [DEACTIVATED]` (`lprocfs_server_uuid_seq_show`,
 /// lustre/obdclass/lprocfs_status.c).
 fn parse(text: &str) -> Option<(&str, &str)> {

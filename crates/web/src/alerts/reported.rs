@@ -111,7 +111,9 @@ fn reported_state(target: &Target, state: ReportedState, servers: &[String]) -> 
              server. To see the MDT's view"
         }
         ReportedState::CreateFails => {
-            "The MDT and the OST may disagree about the last object id. Read the kernel logs of both. To see the error"
+            "With the status -11, the MDT has missed its connection to the OST: run `lctl --device NAME recover` for \
+             that osp device. Otherwise the two may disagree about the last object id; read their kernel logs. To see \
+             the status"
         }
         ReportedState::DestroyBacklog => {
             "Check that the number falls. If not, look for errors of this target in the kernel log. To see the number"

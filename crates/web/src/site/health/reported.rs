@@ -29,7 +29,7 @@ pub(crate) enum ReportedState {
     NoPrecreate,
     /// An MDT avoids the OST because it has no free space or inodes.
     NoSpace,
-    /// The OST rejects the requests of an MDT for new objects.
+    /// The OST rejects the requests of an MDT for new objects, or a connected MDT sends none.
     CreateFails,
     /// An MDT has very many changes that it has not sent to the OST.
     DestroyBacklog,
