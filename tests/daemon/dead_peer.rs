@@ -9,34 +9,10 @@ use harness::standalone::{EHLO, Setup, item, item_of, oids};
 use harness::{Peer, poll, wait_limit};
 use socket2::{Domain, Socket, Type};
 
-const IN_NAMESPACE_VARIABLE: &str = "TEST_IN_OWN_NETWORK";
-
 /// Returns true inside a private network namespace. Otherwise reruns the current test in one and returns
 /// false.
 fn in_own_network() -> bool {
-    if std::env::var_os(IN_NAMESPACE_VARIABLE).is_some() {
-        return true;
-    }
-    let test = &harness::current_test_name();
-    let exe = std::env::current_exe().unwrap();
-    let status = Command::new("unshare")
-        .args([
-            "--net",
-            "--map-root-user",
-            "sh",
-            "-c",
-            "ip link set lo up && exec \"$0\" --exact \"$1\" --nocapture",
-        ])
-        .arg(exe)
-        .arg(test)
-        .env(IN_NAMESPACE_VARIABLE, "1")
-        .status()
-        .expect("`unshare` (util-linux) is needed");
-    assert!(
-        status.success(),
-        "the test failed in its network namespace: {status}; it needs `ip` (iproute2) and user namespaces"
-    );
-    false
+    harness::rerun_in_namespaces(&["--net"], "ip link set lo up")
 }
 
 fn connect_from(source: Ipv4Addr, port: u16) -> Peer {

@@ -15,31 +15,15 @@ use rustix::process::Signal;
 
 use crate::observe::{listening_ports, warnings};
 
-const ON_FRESH_HOST_VARIABLE: &str = "TEST_ON_FRESH_HOST";
-
 /// Returns true on a fresh host. Otherwise reruns the current test on one and returns false. `names` is that
 /// host's `hosts` entry in nsswitch.conf(5).
 fn on_fresh_host(names: &str) -> bool {
-    if std::env::var_os(ON_FRESH_HOST_VARIABLE).is_some() {
-        return true;
-    }
-    let test = &harness::current_test_name();
-    let script = "ip link set lo up && mount -t tmpfs none /run && cd /run && echo \"hosts: $2\" >nsswitch \
-                  && : >hosts && echo 'nameserver 127.0.0.1' >resolv && mount --bind nsswitch \
-                  /etc/nsswitch.conf && mount --bind hosts /etc/hosts && { mount --bind resolv \
-                  /etc/resolv.conf || :; } && exec \"$0\" --exact \"$1\" --nocapture";
-    let status = Command::new("unshare")
-        .args(["--net", "--mount", "--map-root-user", "sh", "-c", script])
-        .arg(std::env::current_exe().unwrap())
-        .args([test, names])
-        .env(ON_FRESH_HOST_VARIABLE, "1")
-        .status()
-        .expect("`unshare` (util-linux) is needed");
-    assert!(
-        status.success(),
-        "the test failed on its fresh host: {status}; it needs `ip` (iproute2) and user namespaces"
+    let set_up = format!(
+        "ip link set lo up && mount -t tmpfs none /run && cd /run && echo 'hosts: {names}' >nsswitch \
+         && : >hosts && echo 'nameserver 127.0.0.1' >resolv && mount --bind nsswitch /etc/nsswitch.conf \
+         && mount --bind hosts /etc/hosts && {{ mount --bind resolv /etc/resolv.conf || :; }}"
     );
-    false
+    harness::rerun_in_namespaces(&["--net", "--mount"], &set_up)
 }
 
 fn program(path: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> Command {

@@ -5,23 +5,9 @@ use std::process::Command;
 
 use coordinatool_mover_link::archive_mount::WatchedArchive;
 
-const IN_NAMESPACE_VARIABLE: &str = "TEST_WITH_OWN_MOUNTS";
-
 /// Returns true inside a private mount namespace. Otherwise runs the current test in one, and returns false.
 fn has_own_mounts() -> bool {
-    if std::env::var_os(IN_NAMESPACE_VARIABLE).is_some() {
-        return true;
-    }
-
-    let status = Command::new("unshare")
-        .args(["--mount", "--map-root-user"])
-        .arg(std::env::current_exe().unwrap())
-        .args(["--exact", &harness::current_test_name(), "--nocapture"])
-        .env(IN_NAMESPACE_VARIABLE, "1")
-        .status()
-        .expect("`unshare` (util-linux) is needed");
-    assert!(status.success(), "the test failed in its mount namespace: {status}");
-    false
+    harness::rerun_in_namespaces(&["--mount"], "true")
 }
 
 fn run(directory: &Path, script: &str) {
