@@ -56,6 +56,25 @@ fn every_code_of_a_probe_on_the_other_candidate() {
 }
 
 #[test]
+fn a_probe_from_before_the_start_was_wanted_is_no_proof() {
+    let mut harness = Harness::at_home(pair());
+    harness.submit(Command::Stop { target: "pool0".into() }).unwrap();
+    harness.run(Duration::from_secs(10));
+
+    // Managing a group again probes it on all hosts.
+    harness.submit(Command::Unmanage { group: "pool0".into() }).unwrap();
+    harness.submit(Command::Manage { group: "pool0".into() }).unwrap();
+    harness.run(Duration::from_secs(1));
+
+    harness.host("h1").active.insert("pool0".into());
+    harness.log.clear();
+    harness.submit(Command::Start { target: "pool0".into() }).unwrap();
+    harness.run(Duration::from_secs(10));
+    assert!(harness.is_on("pool0", "h1"), "{:?}", harness.log);
+    assert!(!harness.host("h0").active.contains("pool0"));
+}
+
+#[test]
 fn promoted_and_degraded_run() {
     for (code, seen) in [(8, SeenState::Running), (190, SeenState::Degraded), (191, SeenState::Degraded)] {
         let mut harness = Harness::at_home(pair());

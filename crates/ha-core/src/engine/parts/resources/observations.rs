@@ -39,6 +39,10 @@ impl Resources {
             // The resource may be active on this host from now on, whatever the result of the start.
             observed.was_last_active = true;
             observed.cleanup = Cleanup::NotTried;
+        }
+
+        // The next start needs new proofs, also if this one was not needed because the resource was found running.
+        if matches!(sent.action, Action::Start | Action::Monitor { .. }) {
             definition.proofs_since = None;
         }
     }
@@ -328,7 +332,7 @@ impl Resources {
     /// changed manually.
     pub(crate) fn require_reprobe(&mut self, definition: DefinitionId, now: Now) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
-        definition.proofs_since = Some(now.mono);
+        definition.proofs_since = None;
         for observed in definition.candidates.values_mut() {
             observed.reprobe = Some(Reprobe::NotSent);
             // The result of a pending start or stop will replace the state.
