@@ -201,3 +201,50 @@ fn an_import_that_omits_a_service_node_raises_an_alert() {
     assert_output(&cluster, "fs import home --config -y", 0, &["hosts: [h0]"]);
     crate::problems::wait_alert(&cluster, "h0", AlertKind::NoFailoverHost);
 }
+
+/// Imports a file system with an MDT and an OST, which run on h0 and can fail over to h1. Also returns the MDT's device.
+fn imported_pair() -> (Cluster, String) {
+    let mut cluster = Cluster::with_site(Shape::hosts(2));
+    let options = "--fsname=home --index=0 --servicenode=10.0.0.1@tcp --servicenode=10.0.0.2@tcp";
+    let targets = [("--mgs --mdt", "/mnt/mdt"), ("--ost --mgsnode=10.0.0.1@tcp", "/mnt/ost")];
+    let [mdt, _] = targets.map(|(role, point)| {
+        let device = cluster.add_disk(1, &["h0", "h1"]).path;
+        cluster.site().run("h0", &format!("mkfs.lustre {role} {options} {device}"));
+        cluster.site().make_directory("h0", point);
+        cluster.site().run("h0", &format!("mount -t lustre {device} {point}"));
+        device
+    });
+
+    start(&mut cluster);
+    assert_output(&cluster, "fs import home --config -y", 0, &["hosts: [h0, h1]"]);
+    cluster.wait_phase(&["home-MDT0000", "home-OST0000"], "running");
+    (cluster, mdt)
+}
+
+#[test]
+fn a_host_that_lacks_its_configured_nid_gets_no_target_until_it_is_repaired() {
+    let (cluster, _) = imported_pair();
+    cluster.site().set_host("h1", &["192.168.0.2@tcp"]);
+    cluster.run_client("reload -y");
+    crate::problems::wait_alert(&cluster, "h1", AlertKind::NotServiceNode);
+    cluster.settle();
+    assert_output(&cluster, "move home-OST0000 --to h1", 1, &["not a service node"]);
+
+    // A server that has just booted has not loaded LNet.
+    cluster.site().set_host("h1", &[]);
+    cluster.run_client("reload -y");
+    cluster.wait("the alert clears", |status| !status.has_alert("h1", AlertKind::NotServiceNode));
+}
+
+#[test]
+fn a_writeconf_of_only_the_mdt_raises_an_alert_for_the_ost() {
+    let (cluster, mdt) = imported_pair();
+    cluster.run_client("stop home-MDT0000 -y");
+    cluster.site().run("h0", &format!("tunefs.lustre --writeconf {mdt}"));
+    cluster.run_client("start home-MDT0000");
+    crate::problems::wait_alert(&cluster, "home-OST0000", AlertKind::TargetUnreachable);
+
+    assert_output(&cluster, "fs nids home --writeconf -y", 0, &[]);
+    cluster
+        .wait("the alert clears", |status| !status.has_alert("home-OST0000", AlertKind::TargetUnreachable));
+}

@@ -14,6 +14,7 @@ use coordinatool_ha_api::file_system::device::Survey;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::file_system::llog;
+use coordinatool_ha_model::file_system::names::contains_nid;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query};
 use coordinatool_ha_model::state::Record;
 
@@ -148,11 +149,28 @@ impl Engine {
     }
 
     fn host_nids_read(&mut self, now: Now, host: HostId, answer: &str) {
-        let Some(output) = lctl_output(answer) else { return };
-        let nids = output.split_whitespace().map(str::to_owned).collect();
-        if self.nids.host_answered(host, nids) {
+        let output = lctl_output(answer).unwrap_or_default();
+        let nids: Vec<_> = output.split_whitespace().map(str::to_owned).collect();
+
+        // Wrong NIDs must not exclude a host for good. After a repair, it may load LNet only with its first mount.
+        if nids.is_empty() && self.lacks_configured_nid(&host) {
+            self.nids.forget_host(&host);
+        }
+        self.nids.host_answered(host.clone(), nids);
+
+        // LNet may still be adding its networks, so the next poll reads them again.
+        if self.lacks_configured_nid(&host) {
+            self.nids.make_due(&NidSource::Host(host));
+        }
+        if self.nids.is_outdated() {
             self.schedule_service_nodes(now);
         }
+    }
+
+    fn lacks_configured_nid(&self, host: &HostId) -> bool {
+        let Some(real) = self.nids.of_hosts().get(host) else { return false };
+        let configured = self.config.file_systems.values().filter_map(|system| system.nids.get(host));
+        configured.flatten().any(|nid| !contains_nid(real, nid))
     }
 
     fn client_log_read(&mut self, now: Now, name: &str, answer: &str) {
@@ -160,10 +178,15 @@ impl Engine {
         let Some(log) = lctl_output(answer) else { return };
 
         let mut registered = llog::targets(&log);
+        let mut missing = BTreeSet::new();
         for target in system.targets.iter().filter(|target| target.role != Role::Mgt) {
-            let nids = registered.remove(&target.name).unwrap_or_default();
-            self.store_service_nodes(now, target.name.clone(), nids);
+            let nids = registered.remove(&target.name);
+            if nids.is_none() && self.resources.running_on(&target.resource).is_some() {
+                missing.insert(target.name.clone());
+            }
+            self.store_service_nodes(now, target.name.clone(), nids.unwrap_or_default());
         }
+        self.nids.client_log_answered(name, missing);
     }
 
     /// Reads the MGS NIDs from the mount options of MDT0000, and stores them as the service nodes of the

@@ -73,7 +73,7 @@ fn is_digits(text: &str) -> bool {
 }
 
 /// Returns whether `nids` has `nid` in any spelling.
-pub(super) fn contains_nid<'a>(nids: impl IntoIterator<Item = &'a String>, nid: &str) -> bool {
+pub fn contains_nid<'a>(nids: impl IntoIterator<Item = &'a String>, nid: &str) -> bool {
     nids.into_iter().any(|other| is_same_nid(nid, other))
 }
 

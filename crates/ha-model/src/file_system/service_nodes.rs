@@ -38,8 +38,8 @@ impl ServiceNodes {
         target.hosts.iter().filter(|host| self.is_unreachable(&target.name, host, &system.nids)).collect()
     }
 
-    /// Returns whether a host is known not to be a service node of a target. `configured` supplements the
-    /// NIDs that were read from the hosts.
+    /// Returns whether a host is known not to be a service node of a target. A host's `configured` NIDs
+    /// count only until its real ones are known, because LNet may have chosen another interface.
     pub fn is_unreachable(
         &self,
         target: &str,
@@ -47,10 +47,11 @@ impl ServiceNodes {
         configured: &BTreeMap<HostId, Vec<String>>,
     ) -> bool {
         let Some(registered) = self.targets.get(target).filter(|nids| !nids.is_empty()) else { return false };
-        let mut own = self.hosts.get(host).into_iter().chain(configured.get(host)).flatten().peekable();
-        if own.peek().is_some() {
-            return !own.any(|nid| contains_nid(registered, nid));
+        let mut sources = self.hosts.get(host).into_iter().chain(configured.get(host));
+        if let Some(own) = sources.find(|nids| !nids.is_empty()) {
+            return !own.iter().any(|nid| contains_nid(registered, nid));
         }
+
         // The host's NIDs are unknown, for example because it is idle and has not loaded LNet yet. Even so,
         // the host is certainly not a service node if all registered NIDs belong to other hosts.
         registered
@@ -156,6 +157,7 @@ resources:
         let all = [("b", "10.0.0.2@tcp"), ("c", "10.0.0.3@tcp")];
         let pair = ["10.0.0.1@tcp0", "10.0.0.3@tcp"];
         assert_eq!(unreachable("", &pair, &all), "b");
+        assert_eq!(unreachable("", &pair, &[("a", "10.9.0.1@tcp")]), "a", "a lacks its configured NID");
         assert_eq!(unreachable("", &[], &all), "", "the MGS was not read yet");
         assert_eq!(unreachable("", &pair, &all[1..]), "b", "b has no LNet, but both NIDs belong to others");
         assert_eq!(unreachable("", &pair, &all[..1]), "b", "c has no LNet, and may own the second NID");

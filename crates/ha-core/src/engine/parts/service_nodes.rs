@@ -1,6 +1,6 @@
 //! The NIDs of hosts, and the hosts on which clients would not find a group's targets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_base::time::Mono;
 use coordinatool_ha_api::ids::{GroupId, HostId};
@@ -22,6 +22,14 @@ pub(crate) enum NidSource {
 /// not reach there.
 pub(crate) type Exclusions = BTreeMap<GroupId, BTreeMap<HostId, String>>;
 
+/// The running targets that the client log of a file system lacks.
+#[derive(Debug, Default)]
+struct UnregisteredTargets {
+    latest: BTreeSet<String>,
+    /// Those that the previous reading lacked too. A single reading can be older than a target's first mount.
+    confirmed: BTreeSet<String>,
+}
+
 /// The data on service nodes that is not stored.
 #[derive(Debug, Default)]
 pub(crate) struct Nids {
@@ -31,6 +39,8 @@ pub(crate) struct Nids {
     /// NIDs have changed since `excluded` was computed.
     is_outdated: bool,
     excluded: Exclusions,
+    /// By file system.
+    unregistered: BTreeMap<String, UnregisteredTargets>,
 }
 
 /// Read-only accessors.
@@ -47,6 +57,10 @@ impl Nids {
         self.is_outdated
     }
 
+    pub(crate) fn is_unregistered(&self, system: &str, target: &str) -> bool {
+        self.unregistered.get(system).is_some_and(|targets| targets.confirmed.contains(target))
+    }
+
     /// A target of the group that clients would not find on the host.
     pub(crate) fn unreachable_target(&self, group: &GroupId, host: &HostId) -> Option<&String> {
         self.excluded.get(group)?.get(host)
@@ -58,6 +72,7 @@ impl Nids {
     /// Forgets removed hosts, and makes the next poll read all NIDs again.
     pub(crate) fn configure(&mut self, config: &Config) {
         self.of_hosts.retain(|host, _| config.hosts.contains_key(host));
+        self.unregistered.retain(|system, _| config.file_systems.contains_key(system));
         self.queried.clear();
     }
 
@@ -69,14 +84,27 @@ impl Nids {
         self.queried.remove(source);
     }
 
-    /// Stores the NIDs of a host, unless the list is empty. Returns true if they have changed.
-    pub(crate) fn host_answered(&mut self, host: HostId, nids: Vec<String>) -> bool {
-        let has_changed = !nids.is_empty() && self.of_hosts.get(&host) != Some(&nids);
-        if has_changed {
+    /// Stores the NIDs of a host, unless the list is empty.
+    pub(crate) fn host_answered(&mut self, host: HostId, nids: Vec<String>) {
+        if !nids.is_empty() && self.of_hosts.get(&host) != Some(&nids) {
             self.of_hosts.insert(host, nids);
             self.is_outdated = true;
         }
-        has_changed
+    }
+
+    pub(crate) fn forget_host(&mut self, host: &HostId) {
+        self.is_outdated |= self.of_hosts.remove(host).is_some();
+    }
+
+    /// Stores the running targets that a client log lacks. If there are any, the next poll reads the log again.
+    pub(crate) fn client_log_answered(&mut self, system: &str, missing: BTreeSet<String>) {
+        if !missing.is_empty() {
+            self.make_due(&NidSource::ClientLog(system.to_owned()));
+        }
+
+        let targets = self.unregistered.entry(system.to_owned()).or_default();
+        targets.confirmed = &targets.latest & &missing;
+        targets.latest = missing;
     }
 
     pub(crate) fn target_nids_changed(&mut self) {

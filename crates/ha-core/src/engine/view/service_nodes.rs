@@ -28,6 +28,27 @@ impl View<'_> {
         for system in systems {
             alerts.extend(self.service_node_alerts_of(system, &nodes));
             alerts.extend(self.omitted_service_node_alerts(system, &nodes));
+            alerts.extend(self.unregistered_target_alerts(system));
+        }
+        alerts
+    }
+
+    /// Returns a critical alert for each running target that the MGS does not list. A writeconf of an MDT erases the
+    /// registrations of all targets (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`).
+    fn unregistered_target_alerts(&self, system: &FileSystem) -> Vec<DetailedAlert> {
+        let since = self.leadership.started_at_wall();
+        let mut alerts = Vec::new();
+        for target in &system.targets {
+            if self.nids.is_unregistered(&system.name, &target.name)
+                && self.resources.running_on(&target.resource).is_some()
+            {
+                let text = format!(
+                    "the target is running, but the MGS does not list it, so new clients cannot use it; register all \
+                     targets again with `ctool fs nids {} --writeconf`",
+                    system.name
+                );
+                alerts.push(DetailedAlert::new(AlertKind::TargetUnreachable, &target.name, text, since));
+            }
         }
         alerts
     }
@@ -95,7 +116,7 @@ fn describe_unreachable(target: &str, host: &HostId, nodes: &ServiceNodes) -> St
     let nids = nodes.targets.get(target).map(|nids| nids.join(", ")).unwrap_or_default();
     format!(
         "the target is running on {host}, which is not one of its service nodes, so clients try to reach it \
-         only at {nids}; move the target, or register the NIDs of {host}"
+         only at {nids}; move the target, or correct or register the NIDs of {host}"
     )
 }
 
@@ -112,6 +133,6 @@ fn describe_at_risk(targets: &[&str]) -> String {
     let names = abbreviated(targets);
     format!(
         "the host is not a service node of {names}, so clients would not find these targets after a \
-         failover to it; remove the host from the `hosts` of these targets, or register its NIDs"
+         failover to it; remove the host from the `hosts` of these targets, or correct or register its NIDs"
     )
 }
