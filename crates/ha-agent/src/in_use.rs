@@ -7,15 +7,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-use coordinatool_ha_api::file_system::Role;
 use coordinatool_ha_model::file_system::format::MGS;
-use coordinatool_ha_model::file_system::names::parse_target;
 use coordinatool_ha_model::protocol::{ProbeFact, ResourceSpec};
 use coordinatool_ha_model::storage;
 use coordinatool_system::program;
 use coordinatool_system::program::RunError;
 use tokio::time::{Instant, sleep};
 
+use super::labels::{check_label, label_of};
 use super::mounts::Mount;
 use super::pools::{self, PoolState};
 use super::root::{MountpointError, Root};
@@ -139,35 +138,33 @@ async fn mounted_as(root: &Root, resource: &ResourceSpec, label: Option<String>)
     tokio::task::spawn_blocking(find).await.ok()?
 }
 
-/// Describes a manual mount that leaves a target or its MGS out of service (`server_fill_super` in
-/// `lustre/target/tgt_mount.c`). Resource agents report such a target as running.
+/// Describes why a mount does not serve the resource's target. Resource agents report any mount as running.
 pub(crate) async fn out_of_service(root: &Root, resource: &ResourceSpec) -> Option<String> {
     let mount = own_mount(root, resource).await?;
     let target = mount.target()?;
 
-    // The kernel shows `nosvc` for every separate MGT.
-    let harmful: &[&str] = if target.label == MGS { &["nomgs"] } else { &["nosvc", "nomgs"] };
+    let source = Path::new(&mount.source);
+    if source.is_absolute()
+        && let Err(wrong) = check_label(resource, &mount.source, &target.label)
+    {
+        return Some(wrong.to_string());
+    }
+
+    // The kernel removes a node in /dev together with its disk. A missing link of udev would prove nothing.
+    if source.parent() == Some(Path::new("/dev")) && is_missing(root, &mount.source) {
+        return Some(format!("{} is mounted from {}, which no longer exists", target.label, mount.source));
+    }
+
+    // These options are left from manual work (`server_fill_super` in `lustre/target/tgt_mount.c`). The kernel shows
+    // `nosvc` for every separate MGT.
+    let harmful: &[&str] =
+        if target.label == MGS { &["nomgs", "rdonly_dev"] } else { &["nosvc", "nomgs", "rdonly_dev"] };
     let is_configured = |option: &str| {
         resource.parameters.values().any(|value| value.split([',', ' ']).any(|word| word.ends_with(option)))
     };
     let option =
         mount.options.split(',').find(|option| harmful.contains(option) && !is_configured(option))?;
     Some(format!("{} is mounted with the option {option}", target.label))
-}
-
-/// Returns the label of a target from `ha.d`, whose resource the manager has named after it. The name of any other
-/// resource is the administrator's choice, and proves nothing.
-fn label_of(resource: &ResourceSpec) -> Option<&str> {
-    if !wants_mountpoint_made(resource) {
-        return None;
-    }
-
-    let name = resource.id.as_str();
-    match parse_target(name)? {
-        (None, ..) => None,
-        (Some(_), Role::Mgt, _) => Some(MGS),
-        (Some(_), Role::Mdt | Role::Ost, _) => Some(name),
-    }
 }
 
 /// Returns what this host has under the name of a Lustre target's block device.
@@ -414,6 +411,7 @@ mod tests {
             ("svname=fs-MDT0000,nosvc,mgs", "", true),
             ("svname=fs-MDT0000,nomgs,mgs", "", true),
             ("svname=fs-MDT0000,nomgs,mgs", "-o acl,nomgs", false),
+            ("svname=fs-MDT0000,rdonly_dev,mgs", "", true),
             ("svname=MGS,nosvc,mgs", "", false),
         ] {
             let mounts = format!("41 28 0:62 / /mnt/m ro - lustre tank/m ro,{shown}\n");
@@ -422,6 +420,30 @@ mod tests {
             let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
             let resource = ResourceSpec { id: "r".into(), kind: "lustre/Lustre".to_owned(), parameters };
             assert_eq!(out_of_service(&root, &resource).await.is_some(), expected, "{shown} {configured}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_mount_of_a_lost_disk_or_of_another_target_is_out_of_service() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = Root(directory.path().to_owned());
+        fs::create_dir_all(root.path("/proc/self")).unwrap();
+        fs::create_dir_all(root.path("/dev")).unwrap();
+        fs::write(root.path("/dev/sdb"), "").unwrap();
+
+        for (device, label, expected) in [
+            ("/dev/sdb", "fs-OST0000", false),
+            ("/dev/sdb", "fs-OST0001", true),
+            ("/dev/sdc", "fs-OST0000", true),
+            ("/dev/mapper/renamed", "fs-OST0000", false),
+        ] {
+            let mounts = format!("41 28 0:62 / /mnt/o ro - lustre {device} ro,svname={label}\n");
+            fs::write(root.path("/proc/self/mountinfo"), mounts).unwrap();
+            let parameters = [("target", device), ("mountpoint", "/mnt/o"), ("make_mountpoint", "true")];
+            let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            let resource =
+                ResourceSpec { id: "fs-OST0000".into(), kind: "lustre/Lustre".to_owned(), parameters };
+            assert_eq!(out_of_service(&root, &resource).await.is_some(), expected, "{device} {label}");
         }
     }
 

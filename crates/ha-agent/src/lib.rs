@@ -24,6 +24,7 @@ mod host;
 mod in_use;
 mod intents;
 mod isolation;
+mod labels;
 mod listener;
 mod main_processes;
 pub mod mounts;

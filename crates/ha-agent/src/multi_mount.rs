@@ -14,6 +14,7 @@ use coordinatool_system::program;
 use tokio::time::sleep;
 
 use crate::in_use::{is_mounted_in_kernel, path_of};
+use crate::labels::{WrongTarget, check_label};
 use crate::pools;
 use crate::root::Root;
 use crate::runner::environment;
@@ -32,17 +33,19 @@ pub(crate) struct DiskBeforeStart {
 
 impl DiskBeforeStart {
     /// Returns `None` unless the operation starts a resource that has a disk.
-    pub(crate) async fn read(root: &Root, operation: &Operation) -> Option<Self> {
-        if operation.action != Action::Start {
-            return None;
-        }
-
-        let disk = Disk::of(&operation.resource)?;
-        let block = match &disk {
-            Disk::Device(device) => mmp_block(root, device).await,
-            Disk::Pool(_) => None,
+    ///
+    /// Fails if the disk is that of another target, because the manager's proofs do not cover that one.
+    pub(crate) async fn read(root: &Root, operation: &Operation) -> Result<Option<Self>, WrongTarget> {
+        let (Action::Start, Some(disk)) = (operation.action, Disk::of(&operation.resource)) else {
+            return Ok(None);
         };
-        Some(Self { disk, block })
+        let Disk::Device(device) = &disk else { return Ok(Some(Self { disk, block: None })) };
+
+        let superblock = dumpe2fs(root, device).await.unwrap_or_default();
+        if let Some(label) = ldiskfs::label(&superblock) {
+            check_label(&operation.resource, device, label)?;
+        }
+        Ok(Some(Self { disk, block: MmpBlock::parse(&superblock) }))
     }
 
     /// Describes who else is using the disk, after the start has failed with the standard error `errors`.

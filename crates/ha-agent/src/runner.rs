@@ -24,6 +24,7 @@ use tokio::process::{Child, Command};
 
 use super::exec_in;
 use super::isolation::Isolation;
+use super::labels::WrongTarget;
 use super::main_processes::MainProcesses;
 use super::multi_mount::DiskBeforeStart;
 use super::pools::{self, PoolState};
@@ -103,6 +104,8 @@ enum PrepareError {
     Mountpoint(#[from] MountpointError),
     #[error(transparent)]
     ResourceAgent(#[from] FindError),
+    #[error(transparent)]
+    WrongTarget(#[from] WrongTarget),
     #[error("timed out after {PREPARATION_TIMEOUT:?} while preparing to run the resource agent {kind}")]
     TimedOut { kind: String },
     #[error(transparent)]
@@ -265,7 +268,7 @@ impl OperationRunner {
 
         let (timeout, advised_interval) =
             self.metadata.timeout_and_interval(&resource_agent, operation).await;
-        let disk_before_start = DiskBeforeStart::read(&self.paths.root, operation).await;
+        let disk_before_start = DiskBeforeStart::read(&self.paths.root, operation).await?;
         Ok(Prepared { resource_agent, timeout, advised_interval, disk_before_start })
     }
 

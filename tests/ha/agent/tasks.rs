@@ -363,6 +363,36 @@ fn a_target_is_not_mounted_over_another_one() {
     }
 }
 
+#[test]
+fn the_disk_of_another_target_is_not_mounted() {
+    let mut server = Server::start("wrong-disk");
+    let image = server.root.join("dev/sdb");
+    write_program(
+        &server.root.join("bin/dumpe2fs"),
+        &format!("#!/bin/sh\nexec /sbin/dumpe2fs -h {image:?}\n"),
+    );
+
+    for (name, label, is_started) in [
+        ("fs-OST0001", "fs-OST0001", true),
+        ("fs-OST0001", "fs=OST0001", true),
+        ("fs-OST0001", "fs-OST0002", false),
+        ("fs-OST0001", "other:OST0001", false),
+        ("fs-OST0001", "MGS", false),
+        ("fs-MGT", "MGS", true),
+        ("ost", "fs-OST0002", true),
+    ] {
+        let mut mkfs = Command::new("/sbin/mkfs.ext4");
+        assert!(mkfs.args(["-qF", "-L", label]).arg(&image).arg("4M").status().unwrap().success());
+
+        let parameters =
+            [("device", "/dev/sdb"), ("fstype", "lustre"), ("make_mountpoint", "true"), ("say", "lctl")];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let order = server.manager.order_of("test/Script", name, Action::Start, parameters, None);
+        let outcome = server.manager.finished(order).outcome;
+        assert_eq!(outcome == DONE, is_started, "{name} on {label}: {outcome}");
+    }
+}
+
 /// A loop device, detached on drop.
 struct Loop(PathBuf);
 

@@ -13,6 +13,7 @@ use rustix::fs::{FlockOperation, flock};
 use super::devices::Devices;
 use super::step::{Step, StepError};
 use super::{TaskPaths, zfs};
+use crate::labels::is_label_of;
 use crate::root::Root;
 use crate::task::{format_intents, signature};
 
@@ -60,13 +61,6 @@ async fn check_block_device(root: &Root, device: &DeviceName, label: &str) -> Re
         )
         .into()),
     }
-}
-
-/// Returns whether `found` is the label of `target`. Lustre replaces the `-` with another character to flag
-/// an action for the next mount (`parse_ldd` in `lustre/utils/mount_lustre.c`).
-fn is_label_of(found: &str, target: &str) -> bool {
-    let Some((system, name)) = target.rsplit_once('-') else { return found == target };
-    ['-', '=', ':', '+'].iter().any(|sign| found == format!("{system}{sign}{name}"))
 }
 
 async fn run_e2fsck(step: &Step<'_>, path: &str, repair: bool) -> Result<(), StepError> {
@@ -156,25 +150,4 @@ fn explain_busy_mgs(mut error: StepError) -> StepError {
                     MGS, then retry";
     }
     error
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_label_of;
-
-    #[test]
-    fn label_matches_its_target_with_any_flag_character() {
-        for (found, target, expected) in [
-            ("a-b-OST0001", "a-b-OST0001", true),
-            ("a-b=OST0001", "a-b-OST0001", true),
-            ("a:OST0001", "a-OST0001", true),
-            ("a+OST0001", "a-OST0001", true),
-            ("MGS", "MGS", true),
-            ("a=b-OST0001", "a-b-OST0001", false),
-            ("a-OST0002", "a-OST0001", false),
-            ("", "MGS", false),
-        ] {
-            assert_eq!(is_label_of(found, target), expected, "{found}");
-        }
-    }
 }

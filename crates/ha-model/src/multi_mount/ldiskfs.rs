@@ -42,6 +42,11 @@ pub fn protection(output: &str) -> Option<Protection> {
     Some(if features.any(|feature| feature == "mmp") { Protection::On } else { Protection::Off })
 }
 
+/// Returns the label from the output of `dumpe2fs -h`.
+pub fn label(output: &str) -> Option<&str> {
+    field(output, "Filesystem volume name")
+}
+
 /// Returns the other user of a device, after a start has failed on the host named `own_node`. `before` and
 /// `after` are the device's MMP block from before and after that start.
 pub fn other_user(before: Option<&MmpBlock>, after: &MmpBlock, own_node: &str) -> Option<DiskUser> {
