@@ -19,8 +19,11 @@ use super::mounts::Mount;
 use super::pools::{self, PoolState};
 use super::root::{MountpointError, Root};
 use super::runner::environment;
+use super::task::devices::serial_at;
 
 const ZPOOL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The kernel asks a virtio disk for its serial at each read, which can hang.
+const SERIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Describes how a resource's storage is in use here, such as `/dev/mapper/ost0 is mounted on /mnt/ost0`.
 /// Returns `None` if it is not in use.
@@ -143,15 +146,12 @@ pub(crate) async fn out_of_service(root: &Root, resource: &ResourceSpec) -> Opti
     let mount = own_mount(root, resource).await?;
     let target = mount.target()?;
 
-    let source = Path::new(&mount.source);
-    if source.is_absolute()
-        && let Err(wrong) = check_label(resource, &mount.source, &target.label)
-    {
+    if let Err(wrong) = check_label(resource, &mount.source, &target.label) {
         return Some(wrong.to_string());
     }
 
     // The kernel removes a node in /dev together with its disk. A missing link of udev would prove nothing.
-    if source.parent() == Some(Path::new("/dev")) && is_missing(root, &mount.source) {
+    if Path::new(&mount.source).parent() == Some(Path::new("/dev")) && is_missing(root, &mount.source) {
         return Some(format!("{} is mounted from {}, which no longer exists", target.label, mount.source));
     }
 
@@ -181,6 +181,16 @@ pub(crate) async fn device_of_target(root: &Root, resource: &ResourceSpec) -> Op
         root.device_number(&path_of(&device)).map(ProbeFact::Device)
     };
     tokio::task::spawn_blocking(find).await.ok()?
+}
+
+pub(crate) async fn serial_of_target(root: &Root, resource: &ResourceSpec) -> Option<ProbeFact> {
+    let (root, path) = (root.clone(), path_of(storage::device(resource)?));
+    if !storage::is_target(resource) || !path.is_absolute() {
+        return None;
+    }
+
+    let read = tokio::task::spawn_blocking(move || serial_at(&root, &path));
+    tokio::time::timeout(SERIAL_TIMEOUT, read).await.ok()?.ok()?.map(ProbeFact::Serial)
 }
 
 /// Returns whether this agent creates the resource's mount point before a start.
@@ -434,6 +444,7 @@ mod tests {
         for (device, label, expected) in [
             ("/dev/sdb", "fs-OST0000", false),
             ("/dev/sdb", "fs-OST0001", true),
+            ("tank/ost1", "fs-OST0001", true),
             ("/dev/sdc", "fs-OST0000", true),
             ("/dev/mapper/renamed", "fs-OST0000", false),
         ] {

@@ -196,6 +196,7 @@ impl OperationRunner {
 
     async fn probe_facts(&self, probe: &Operation) -> Vec<ProbeFact> {
         let mut facts = Vec::from_iter(in_use::device_of_target(&self.paths.root, &probe.resource).await);
+        facts.extend(in_use::serial_of_target(&self.paths.root, &probe.resource).await);
         if in_use::lacks_mountpoint(&self.paths.root, &probe.resource).await {
             facts.push(ProbeFact::NoMountpoint);
         }

@@ -248,3 +248,18 @@ fn a_writeconf_of_only_the_mdt_raises_an_alert_for_the_ost() {
     cluster
         .wait("the alert clears", |status| !status.has_alert("home-OST0000", AlertKind::TargetUnreachable));
 }
+
+#[test]
+fn a_target_whose_disk_has_another_serial_keeps_running_but_does_not_move() {
+    let (cluster, _) = imported_pair();
+    let file = cluster.directory().join("ha.d/home.yaml");
+    let text = fs::read_to_string(&file).unwrap();
+    let serial_of_ost = text.lines().rfind(|line| line.contains("serial:")).unwrap().trim();
+    fs::write(&file, text.replace(serial_of_ost, "serial: other")).unwrap();
+    cluster.run_client("reload -y");
+
+    crate::problems::wait_alert(&cluster, "home-OST0000", AlertKind::TargetNotInService);
+    crate::problems::wait_alert(&cluster, "h0", AlertKind::NoFailoverHost);
+    assert_output(&cluster, "move home-OST0000 --to h1", 1, &["but ha.d has other"]);
+    assert_eq!(cluster.site().mounted()["home-OST0000"], "h0");
+}

@@ -4,7 +4,7 @@
 //! It reads its parameters from standard input, because they may contain secrets. It writes a query's result
 //! to standard output.
 
-mod devices;
+pub(crate) mod devices;
 mod format;
 mod format_intents;
 mod lctl;

@@ -29,6 +29,7 @@ impl Engine {
         self.keep_decisions_about_renamed_resources(old_config);
         self.configure_hosts(now);
         self.configure_resources();
+        self.resources.configure_serials(&self.config);
         self.rebuild_resource_indexes();
 
         for definition in self.resources.keys().copied().collect::<Vec<_>>() {

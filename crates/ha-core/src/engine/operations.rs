@@ -268,6 +268,7 @@ impl Engine {
         let (parameters, facts) = ProbeFact::split(&finished.unique);
         self.hosts.note_state_directory(host, facts.contains(&ProbeFact::UnwritableState));
         self.resources.note_missing_paths(definition, host, &facts);
+        self.resources.note_serial(definition, host, &facts);
 
         let has_new_parameters = self.resources.learn_unique(definition, &parameters);
         let mut has_new_device = false;

@@ -9,6 +9,8 @@ use std::fmt;
 pub enum ProbeFact {
     /// The kernel's number for the block device of a target.
     Device(String),
+    /// The serial of the block device of a target.
+    Serial(String),
     /// The block device of a target does not exist on the host.
     NoDevice,
     /// The mount point of a target does not exist on the host, and a start would not create it. Or another
@@ -27,6 +29,7 @@ impl ProbeFact {
                 None => parameters.push(entry.clone()),
                 Some(("device", "")) => facts.push(Self::NoDevice),
                 Some(("device", number)) => facts.push(Self::Device(number.to_owned())),
+                Some(("serial", serial)) => facts.push(Self::Serial(serial.to_owned())),
                 Some(("mountpoint", "")) => facts.push(Self::NoMountpoint),
                 Some(("state", "unwritable")) => facts.push(Self::UnwritableState),
                 Some(_) => {}
@@ -40,6 +43,7 @@ impl fmt::Display for ProbeFact {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Device(number) => write!(f, "device={number}"),
+            Self::Serial(serial) => write!(f, "serial={serial}"),
             Self::NoDevice => f.write_str("device="),
             Self::NoMountpoint => f.write_str("mountpoint="),
             Self::UnwritableState => f.write_str("state=unwritable"),
@@ -55,6 +59,7 @@ mod tests {
     fn facts_survive_beside_parameters_and_unknown_facts() {
         let facts = vec![
             ProbeFact::Device("8:16".to_owned()),
+            ProbeFact::Serial("a=b".to_owned()),
             ProbeFact::NoDevice,
             ProbeFact::NoMountpoint,
             ProbeFact::UnwritableState,

@@ -120,13 +120,31 @@ impl Block {
         number: &str,
     ) -> Option<Self> {
         let whole = Self::read(root, &root.path(SYS_BLOCK).join(disk), links);
-        let serial = whole.and_then(|whole| whole.serial).map(|serial| format!("{serial}-part{number}"));
+        let serial = whole.and_then(|whole| whole.serial).map(|serial| serial::of_partition(&serial, number));
         Some(Self { serial, disk: Some(disk.to_owned()), ..Self::read(root, directory, links)? })
     }
 
     fn is_same(&self, other: &Self) -> bool {
         self.name == other.name || (self.serial.is_some() && self.serial == other.serial)
     }
+}
+
+/// Returns the serial of the device at `path`. Unlike [`Devices::read`], it does not read all other devices.
+pub(crate) fn serial_at(root: &Root, path: &Path) -> Option<String> {
+    let wanted = root.device_number(path)?;
+    let find_in = |directory: &str| {
+        let directory = root.path(directory);
+        let is_wanted =
+            |name: &String| root.device_number(&Path::new("/dev").join(name)).as_ref() == Some(&wanted);
+        entries(&directory).into_iter().find(is_wanted).map(|name| directory.join(name))
+    };
+    if let Some(disk) = find_in(SYS_BLOCK) {
+        return serial::of(&disk, &[]);
+    }
+
+    // The directory of a partition is inside that of its disk.
+    let partition = find_in("/sys/class/block")?.canonicalize().ok()?;
+    Some(serial::of_partition(&serial::of(partition.parent()?, &[])?, &text(&partition, "partition")?))
 }
 
 /// Returns a path that is likely to be the same after a reboot and on other servers, if the device has one.

@@ -33,6 +33,10 @@ pub(super) fn of(directory: &Path, links: &[String]) -> Option<String> {
     of_disk(directory)
 }
 
+pub(super) fn of_partition(disk_serial: &str, number: &str) -> String {
+    format!("{disk_serial}-part{number}")
+}
+
 /// Returns the serial of a disk: `device/wwid` for SCSI, `wwid` for NVMe, `serial` for virtio.
 fn of_disk(directory: &Path) -> Option<String> {
     let Some(wwid) = text(directory, "device/wwid").or_else(|| text(directory, "wwid")) else {

@@ -5,11 +5,12 @@ use std::time::Duration;
 use coordinatool_alert::Severity;
 use coordinatool_ha_api::ids::{Epoch, ManagerRun, OperationId};
 use coordinatool_ha_api::reasons::{Obstacle, WaitReason};
+use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, File, load_with};
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Secrets};
-use coordinatool_ha_model::protocol::{Action, Unfinished};
+use coordinatool_ha_model::protocol::{Action, ProbeFact, Unfinished};
 use coordinatool_ha_model::state::State;
 
 use super::harness::Harness;
@@ -67,6 +68,23 @@ fn a_target_without_any_service_node_is_started_and_raises_a_critical_alert() {
     let alerts = registered_at(&["10.9.9.9@tcp"], "h0, h1").status().alerts;
     let found = alerts.iter().find(|alert| alert.object == MDT && alert.severity == Severity::Critical);
     assert!(found.is_some_and(|alert| alert.text.contains("only at 10.9.9.9@tcp")), "{alerts:#?}");
+}
+
+#[test]
+fn a_target_does_not_fail_over_to_a_copy_of_its_disk() {
+    let mut harness = Harness::new(file_system("device: /dev/mapper/m, hosts: [h0, h1], serial: s1"));
+    harness.until("the target is running on its home host", |harness| harness.is_on(MDT, "h0"));
+
+    // Only the probe before the start can show the copy in time.
+    harness.host("h1").facts.insert(MDT.into(), ProbeFact::Serial("copy".to_owned()));
+    harness.crash("h0");
+    harness.run(2 * MINUTE);
+    assert_eq!(starts(&harness), ["h0"]);
+    assert!(harness.has_alert(AlertKind::GroupDown, MDT), "{:#?}", harness.status().alerts);
+
+    harness.host("h1").facts.insert(MDT.into(), ProbeFact::Serial("s1".to_owned()));
+    harness.run(2 * MINUTE);
+    assert!(harness.is_on(MDT, "h1"), "{:?}", harness.waits(MDT));
 }
 
 #[test]

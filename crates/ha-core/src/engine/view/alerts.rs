@@ -45,6 +45,7 @@ impl View<'_> {
         alerts.extend(self.service_node_alerts());
         alerts.extend(self.new_target_alerts());
         alerts.extend(self.unused_pool_alerts());
+        alerts.extend(self.wrong_disk_alerts());
         alerts.extend(self.unconfigured_target_alerts());
         alerts.extend(self.hsm_alerts(now));
 
@@ -537,6 +538,24 @@ impl View<'_> {
             );
             let since = self.leadership.started_at_wall();
             alerts.push(DetailedAlert::new(AlertKind::TargetNotInService, first.as_str(), text, since));
+        }
+        alerts
+    }
+
+    /// Returns alerts for the targets that were found mounted from another disk than the configured one. They keep
+    /// running, because the configuration may be outdated.
+    fn wrong_disk_alerts(&self) -> Vec<DetailedAlert> {
+        let mut alerts = Vec::new();
+        for target in self.config.file_systems.values().flat_map(|system| &system.targets) {
+            let Some(host) = self.resources.running_on(&target.resource) else { continue };
+            let Some(difference) = self.resources.wrong_disk(&target.resource, host) else { continue };
+
+            let text = format!(
+                "the target is mounted on {host}, but would not be started there again: {difference}; stop the \
+                 target if that disk is an old copy, or else correct its `serial` and reload"
+            );
+            let since = self.leadership.started_at_wall();
+            alerts.push(DetailedAlert::new(AlertKind::TargetNotInService, &target.name, text, since));
         }
         alerts
     }

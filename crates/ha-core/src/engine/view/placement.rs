@@ -38,11 +38,16 @@ impl View<'_> {
         if let Some(target) = self.nids.unreachable_target(&group.id, id) {
             return Err(Obstacle::NotServiceNode { host: id.clone(), target: target.clone() });
         }
+        for member in &group.members {
+            if let Some(error) = self.resources.wrong_disk(member, id) {
+                return Err(Obstacle::ProbeFailed { member: member.clone(), host: id.clone(), error });
+            }
+        }
         self.check_available(group, id)
     }
 
-    /// Like [`Self::can_run_ignoring_failures`], but does not check whether clients would find the group's
-    /// targets on the host. Returns the first obstacle. Apart from the host's own state, these are a failed
+    /// Like [`Self::can_run_ignoring_failures`], but does not check the disks and service nodes of the group's
+    /// targets. Returns the first obstacle. Apart from the host's own state, these are a failed
     /// test of the group there, and the rules `apart_from` and `together_with`.
     pub(crate) fn check_available(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         let Some(host) = self.hosts.get(id) else { return Err(Obstacle::UnknownHost { host: id.clone() }) };

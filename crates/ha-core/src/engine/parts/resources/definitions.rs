@@ -142,6 +142,8 @@ impl Resources {
             storage: StorageName::of(spec),
             hosts_without_device: BTreeSet::new(),
             hosts_without_mountpoint: BTreeSet::new(),
+            configured_serial: None,
+            serials: BTreeMap::new(),
             same_storage: BTreeSet::new(),
             has_scoped_storage: false,
             is_configured: false,

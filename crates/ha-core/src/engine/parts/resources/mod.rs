@@ -11,6 +11,7 @@ mod aliases;
 mod definitions;
 mod knowledge;
 mod observations;
+mod serials;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
