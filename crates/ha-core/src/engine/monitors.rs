@@ -83,13 +83,15 @@ impl Engine {
         let Some(entry) = self.resources.get(&definition) else { return };
         let Some(observed) = entry.candidates.get(host) else { return };
 
+        // Nothing stops a failed resource in observe mode. A probe checks less than a monitor, and would hide the failure.
+        let stays_failed = !self.leadership.manages() && observed.is_failed() && observed.was_active();
+        let is_active = observed.is_running() || stays_failed;
+
         // Probe even if an operation is unfinished: an agent that restarted during a start needs a probe to
         // adopt the remaining processes as the resource.
         if observed.pending.is_none() && self.hosts.is_up(host) {
             let action = match self.config.resources.get(&entry.spec.id) {
-                Some(resource)
-                    if entry.is_configured && observed.is_running() && !observed.has_operation() =>
-                {
+                Some(resource) if entry.is_configured && is_active && !observed.has_operation() => {
                     Action::Monitor {
                         depth: resource.monitor_depth,
                         interval_ms: u64::try_from(self.interval(definition, host).as_millis()).unwrap_or(0),

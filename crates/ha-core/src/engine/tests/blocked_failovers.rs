@@ -92,6 +92,22 @@ fn a_target_that_is_down_in_observe_mode() {
 }
 
 #[test]
+fn a_target_whose_monitor_fails_in_observe_mode() {
+    let mut harness = Harness::with(two_targets(), false, State::default(), LostState::Absent);
+    harness.host("h0").active.insert("a".into());
+    harness.host("h0").out_of_service.insert("a".into());
+    harness.run(MINUTE);
+    for _ in 0..60 {
+        harness.run(MINUTE / 60);
+        assert!(harness.has_alert(AlertKind::GroupDown, "a"), "{:#?}", harness.status().alerts);
+    }
+
+    harness.host("h0").out_of_service.clear();
+    harness.run(MINUTE);
+    assert!(!harness.has_alert(AlertKind::GroupDown, "a"));
+}
+
+#[test]
 fn a_new_manager_that_lacks_the_groups_of_the_old_one() {
     let mut harness = Harness::at_home(pair());
     harness.config.groups.clear();

@@ -62,6 +62,8 @@ pub(super) struct MockHost {
     pub(super) lacks_resource_agents: bool,
     /// The exit code that monitors return for these resources until they are stopped.
     pub(super) monitor_codes: BTreeMap<ResourceId, i32>,
+    /// Resources whose monitor fails, although their probe succeeds.
+    pub(super) out_of_service: BTreeSet<ResourceId>,
     /// Operations that never return a result, by action and resource.
     pub(super) hung: BTreeSet<(&'static str, ResourceId)>,
     pub(super) unfinished: Vec<Unfinished>,
@@ -101,6 +103,7 @@ impl MockHost {
             disk_full: false,
             lacks_resource_agents: false,
             monitor_codes: BTreeMap::new(),
+            out_of_service: BTreeSet::new(),
             hung: BTreeSet::new(),
             unfinished: Vec::new(),
             orders: Vec::new(),
@@ -205,6 +208,7 @@ impl MockHost {
             Action::Probe | Action::Monitor { .. } if self.monitor_codes.contains_key(&resource) => {
                 self.monitor_codes[&resource]
             }
+            Action::Monitor { .. } if self.out_of_service.contains(&resource) => 1,
             _ if operation.resource.parameters.contains_key("checks") => 0,
             _ if self.active.contains(&resource) => 0,
             _ if self.failing_probes.contains(&resource) => 1,

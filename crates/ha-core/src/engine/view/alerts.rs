@@ -422,6 +422,14 @@ impl View<'_> {
             return Some(DetailedAlert::new(AlertKind::GroupDown, id.as_str(), text, group.since));
         }
 
+        if group.waits_for.is_empty()
+            && self.is_target_that_nothing_starts(id)
+            && let Some(failure) = self.failure_of_active_member(id)
+        {
+            let text = format!("{failure}, and this manager is in observe mode and will not restart it");
+            return Some(DetailedAlert::new(AlertKind::GroupDown, id.as_str(), text, group.since));
+        }
+
         let kind = match group.phase {
             Phase::Frozen => AlertKind::GroupFrozen,
             // A start that the disk's multi-mount protection has refused has its own alert.

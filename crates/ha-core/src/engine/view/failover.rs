@@ -6,7 +6,7 @@ use std::path::Path;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::alert::DetailedAlert;
-use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_api::reasons::{MAX_LISTED, Obstacle, join};
 use coordinatool_ha_api::status::{AlertKind, Phase};
 use coordinatool_ha_model::config::Group;
@@ -151,6 +151,13 @@ impl View<'_> {
         let Some(point) = point.map(Path::new) else { return false };
 
         self.ancestors_of(member).filter_map(storage::mountpoint).any(|outer| point.starts_with(outer))
+    }
+
+    pub(super) fn failure_of_active_member(&self, id: &GroupId) -> Option<Obstacle> {
+        let group = self.config.groups.get(id)?;
+        group.hosts().find_map(|host| {
+            self.bad_probe(group, host, |observed| observed.is_failed() && observed.was_active())
+        })
     }
 
     fn bad_probe(&self, group: &Group, host: &HostId, is_bad: fn(&StateOnHost) -> bool) -> Option<Obstacle> {
