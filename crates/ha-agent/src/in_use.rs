@@ -53,12 +53,13 @@ async fn hidden_mount(root: &Root, resource: &ResourceSpec) -> Option<String> {
     let (root, device) = (root.clone(), storage::device(resource)?.to_owned());
     let label = label_of(resource).map(str::to_owned);
     let describe = move || {
-        // The devices cannot be compared if one of them is gone. A disk that returns gets a new node.
+        // The device's name may now lead to a copy of the target, or to a new node of a disk that has returned. All
+        // separate MGTs have the same label, so theirs counts only if the devices cannot be compared.
         if let Some(label) = label
             && let Some(source) = source_of_target(&root, &label)
-            && (is_missing(&root, &device) || is_missing(&root, &source))
+            && (label != MGS || is_missing(&root, &device) || is_missing(&root, &source))
         {
-            return Some(format!("{label} is still mounted from {source}"));
+            return Some(format!("the kernel still has {source} mounted as {label}"));
         }
 
         if !is_mounted_in_kernel(&root, &root.path(path_of(&device))).ok()? {
@@ -395,7 +396,8 @@ mod tests {
             assert_eq!(in_use(&root, &resource).await.is_some(), expected, "{name}");
         }
 
-        // The disk is back under a new node. If the old node exists too, it belongs to another disk.
+        // The disk is back under a new node. If the old node exists too, it belongs to another disk, and only
+        // the label shows that it has the same target.
         let parameters = [("target", "/dev/sdc"), ("mountpoint", "/mnt/ost0")];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let resource = ResourceSpec { id: "r".into(), kind: "lustre/Lustre".to_owned(), parameters };
@@ -405,7 +407,7 @@ mod tests {
         fs::create_dir_all(root.path("/dev/mapper")).unwrap();
         for (node, expected) in [("/dev/sdc", true), ("/dev/mapper/ost0", false)] {
             fs::write(root.path(node), "").unwrap();
-            assert_eq!(in_use(&root, &mounted_elsewhere).await.is_some(), expected, "{node}");
+            assert!(in_use(&root, &mounted_elsewhere).await.is_some(), "{node}");
             assert_eq!(in_use(&root, &resource).await.is_some(), expected, "{node}");
         }
     }

@@ -164,7 +164,7 @@ impl OperationRunner {
                 let result = self.execute_and_verify(operation_id, &operation, &prepared).await;
                 unique_parameters =
                     self.metadata.unique_parameters(&prepared.resource_agent, &operation).await;
-                if operation.action == Action::Probe {
+                if matches!(operation.action, Action::Probe | Action::Start) {
                     unique_parameters
                         .extend(self.probe_facts(&operation).await.iter().map(ToString::to_string));
                 }

@@ -224,6 +224,10 @@ impl Engine {
         // Other groups may be waiting for this resource to start.
         self.groups.mark_held_back_groups();
 
+        // The device may have appeared only after the last probe.
+        let (_, facts) = ProbeFact::split(&finished.unique);
+        self.resources.note_serial(sent.definition, &sent.host, &facts);
+
         let state = ObservedState::Running { degraded: false };
         let running = Observation { state, requested_at: sent.at, comment: None };
         self.resources.observe(sent.definition, &sent.host, running, now);
