@@ -92,6 +92,24 @@ fn a_target_that_is_down_in_observe_mode() {
 }
 
 #[test]
+fn a_target_that_is_down_in_an_imported_pool_in_observe_mode() {
+    let text = format!(
+        "{TWO_HOSTS}
+resources:
+- {{name: tank, kind: heartbeat/ZFS, parameters: {{pool: tank}}, dependents: [ost]}}
+- {{name: ost, kind: lustre/Lustre, parameters: {{target: tank/ost, mountpoint: /mnt/ost}}}}
+resource_groups: [{{root: tank, home_host: h0, failover_hosts: [h1]}}]"
+    );
+    let mut harness =
+        Harness::with(load(&text, "test").unwrap().config, false, State::default(), LostState::Absent);
+    for (resource, is_down) in [("tank", true), ("ost", false)] {
+        harness.host("h0").active.insert(resource.into());
+        harness.run(2 * MINUTE);
+        assert_eq!(harness.has_alert(AlertKind::GroupDown, "tank"), is_down, "{resource}");
+    }
+}
+
+#[test]
 fn a_target_whose_monitor_fails_in_observe_mode() {
     let mut harness = Harness::with(two_targets(), false, State::default(), LostState::Absent);
     harness.host("h0").active.insert("a".into());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::alert::DetailedAlert;
 use coordinatool_ha_api::events::EventKind;
-use coordinatool_ha_api::ids::{GroupId, HostId};
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_api::reasons::{WaitReason, join};
 use coordinatool_ha_api::status::{AlertKind, HostState, Isolation, Phase};
 use coordinatool_ha_api::suggestion::SuggestedCommand;
@@ -416,17 +416,10 @@ impl View<'_> {
             return Some(alert.with_suggestion(SuggestedCommand::clear(id)));
         }
 
-        if group.phase == Phase::Stopped && self.is_target_that_nothing_starts(id) {
-            let text =
-                "the target is mounted on no host, and this manager is in observe mode and will not start it";
-            return Some(DetailedAlert::new(AlertKind::GroupDown, id.as_str(), text, group.since));
-        }
-
-        if group.waits_for.is_empty()
-            && self.is_target_that_nothing_starts(id)
-            && let Some(failure) = self.failure_of_active_member(id)
+        if self.is_target_that_nothing_starts(id)
+            && let Some(outage) = self.observed_outage(id, group)
         {
-            let text = format!("{failure}, and this manager is in observe mode and will not restart it");
+            let text = format!("{outage}, and this manager is in observe mode and will not start it");
             return Some(DetailedAlert::new(AlertKind::GroupDown, id.as_str(), text, group.since));
         }
 
@@ -449,6 +442,33 @@ impl View<'_> {
             DetailedAlert::new(kind, id.as_str(), self.describe_waits(id), group.since)
                 .with_suggestion(command),
         )
+    }
+
+    /// Describes a stopped target or a failed member of a group.
+    fn observed_outage(&self, id: &GroupId, entry: &GroupEntry) -> Option<String> {
+        if entry.phase == Phase::Stopped {
+            return Some("the target is mounted on no host".to_owned());
+        }
+        // A group that waits for something gets the alert for that.
+        if !entry.waits_for.is_empty() {
+            return None;
+        }
+
+        // A pool stays imported after its target was unmounted.
+        let group = self.config.groups.get(id)?;
+        let host = self.current_host(group);
+        let is_unmounted = |member: &&ResourceId| {
+            self.config.resources.get(*member).is_some_and(|resource| storage::is_target(&resource.spec))
+                && !self.is_kept_stopped(member)
+                && host
+                    .as_ref()
+                    .and_then(|host| self.resources.state_of(member, host))
+                    .is_some_and(|state| state.is_stopped())
+        };
+        match group.members.iter().find(is_unmounted) {
+            Some(target) => Some(format!("{target} is not mounted")),
+            None => self.failure_of_active_member(id).map(|failure| failure.to_string()),
+        }
     }
 
     /// Returns true for a group with a target that only the observe mode keeps the manager from starting.
