@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::labels::{check_label, label_of};
 use super::mounts::Mount;
+use super::multi_mount::file_system_uuid;
 use super::pools::{self, PoolState};
 use super::root::{MountpointError, Root};
 use super::runner::environment;
@@ -33,7 +34,12 @@ pub(crate) async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<Strin
     {
         return Some(how);
     }
-    let Some(mount) = mounted(root, resource).await else { return hidden_mount(root, resource).await };
+    let Some(mount) = mounted(root, resource).await else {
+        return match hidden_mount(root, resource).await {
+            Some(how) => Some(how),
+            None => mounted_copy(root, resource).await,
+        };
+    };
 
     // A dataset that is mounted as an ordinary file system is not a Lustre target. `lustre/Lustre` could
     // never unmount it, which would get the host fenced. The pool's own resource keeps other hosts away from
@@ -42,6 +48,21 @@ pub(crate) async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<Strin
         return None;
     }
     Some(format!("{} is mounted on {}", mount.source, mount.point))
+}
+
+/// Describes a mount of the same target from another disk, such as a snapshot, on the target's mount point. This needs
+/// no configured label, so it also covers MGTs and the targets in `ha.yaml`.
+async fn mounted_copy(root: &Root, resource: &ResourceSpec) -> Option<String> {
+    let (owned_root, owned_resource) = (root.clone(), resource.clone());
+    let checked =
+        tokio::task::spawn_blocking(move || check_mountpoint_of(&owned_root, &owned_resource)).await;
+    let Ok(Err(MountpointError::Occupied { mountpoint, device: occupant })) = checked else { return None };
+
+    let device = storage::device(resource)?;
+    if file_system_uuid(root, device).await? != file_system_uuid(root, &occupant).await? {
+        return None;
+    }
+    Some(format!("{occupant} is mounted on {mountpoint}, and has the same file system UUID as {device}"))
 }
 
 /// Describes a target that the kernel still has mounted, although this process's mount table does not show its device.

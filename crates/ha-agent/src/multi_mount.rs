@@ -123,6 +123,10 @@ async fn protection(root: &Root, disk: &Disk) -> Option<Protection> {
     }
 }
 
+pub(crate) async fn file_system_uuid(root: &Root, device: &str) -> Option<String> {
+    ldiskfs::uuid(&dumpe2fs(root, device).await?).map(str::to_owned)
+}
+
 async fn mmp_block(root: &Root, device: &str) -> Option<MmpBlock> {
     MmpBlock::parse(&dumpe2fs(root, device).await?)
 }

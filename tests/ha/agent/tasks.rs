@@ -393,6 +393,30 @@ fn the_disk_of_another_target_is_not_mounted() {
     }
 }
 
+#[test]
+fn a_target_is_not_stopped_while_a_copy_of_its_disk_is_mounted() {
+    let mut server = Server::start("copied-disk");
+    let root = server.root.path().to_owned();
+    write_program(&root.join("bin/dumpe2fs"), &format!("#!/bin/sh\nexec /sbin/dumpe2fs -h {root:?}$2\n"));
+    for disk in ["dev/sdb", "dev/other"] {
+        let mut mkfs = Command::new("/sbin/mkfs.ext4");
+        assert!(mkfs.args(["-qF", "-L", "MGS"]).arg(root.join(disk)).arg("4M").status().unwrap().success());
+    }
+    fs::copy(root.join("dev/sdb"), root.join("dev/copy")).unwrap();
+
+    for (mounted, expected) in [("/dev/other", 7), ("/dev/copy", 1)] {
+        server.write(
+            "proc/self/mountinfo",
+            &format!("40 28 0:61 / /mnt/mgt ro - lustre {mounted} ro,svname=MGS\n"),
+        );
+        let parameters =
+            [("device", "/dev/sdb"), ("directory", "/mnt/mgt"), ("fstype", "lustre"), ("say", "exit 7")];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let order = server.manager.order_of("test/Script", "mgt", Action::Probe, parameters, None);
+        assert_eq!(server.manager.finished(order).outcome, Outcome::Exited(expected), "{mounted}");
+    }
+}
+
 /// A loop device, detached on drop.
 struct Loop(PathBuf);
 

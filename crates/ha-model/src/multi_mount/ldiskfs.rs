@@ -47,6 +47,11 @@ pub fn label(output: &str) -> Option<&str> {
     field(output, "Filesystem volume name")
 }
 
+/// Returns the UUID from the output of `dumpe2fs -h`. A snapshot or a copy of a disk has the UUID of its original.
+pub fn uuid(output: &str) -> Option<&str> {
+    field(output, "Filesystem UUID")
+}
+
 /// Returns the other user of a device, after a start has failed on the host named `own_node`. `before` and
 /// `after` are the device's MMP block from before and after that start.
 pub fn other_user(before: Option<&MmpBlock>, after: &MmpBlock, own_node: &str) -> Option<DiskUser> {
