@@ -102,6 +102,9 @@ resource_groups: [{{root: tank, home_host: h0, failover_hosts: [h1]}}]"
     );
     let mut harness =
         Harness::with(load(&text, "test").unwrap().config, false, State::default(), LostState::Absent);
+
+    // The agent remembers that it has mounted the target for an earlier manager.
+    harness.host("h0").started.insert("ost".into());
     for (resource, is_down) in [("tank", true), ("ost", false)] {
         harness.host("h0").active.insert(resource.into());
         harness.run(2 * MINUTE);

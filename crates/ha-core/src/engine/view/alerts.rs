@@ -463,7 +463,7 @@ impl View<'_> {
                 && host
                     .as_ref()
                     .and_then(|host| self.resources.state_of(member, host))
-                    .is_some_and(|state| state.is_stopped())
+                    .is_some_and(|state| state.is_reported_not_running())
         };
         match group.members.iter().find(is_unmounted) {
             Some(target) => Some(format!("{target} is not mounted")),
