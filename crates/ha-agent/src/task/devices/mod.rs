@@ -8,7 +8,7 @@ mod tests;
 
 use std::collections::HashMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use coordinatool_ha_api::file_system::device::{Device, MountedTarget};
 use coordinatool_ha_model::file_system::device::{DeviceName, MountOptions};
@@ -83,8 +83,7 @@ impl Block {
         let number = text(directory, "dev")?;
         let sectors: u64 = text(directory, "size")?.parse().ok().filter(|sectors| *sectors > 0)?;
 
-        // sysfs writes a `/` in a device's name as `!`.
-        let file = format!("/dev/{}", name.replace('!', "/"));
+        let file = device_file(&name);
         let device_file_number = root.device_number(Path::new(&file));
 
         // The device's links in /dev/disk/by-id give it a stable path and a serial number.
@@ -101,7 +100,7 @@ impl Block {
             is_read_only: text(directory, "ro").as_deref() == Some("1"),
             is_multipath: mapper_uuid.starts_with("mpath-"),
             is_internal_volume: is_internal_volume(&mapper_uuid),
-            // `read_partition` sets this for a partition.
+            // `SysfsEntry::read` sets this for a partition.
             disk: None,
             holders: entries(&directory.join("holders")),
             backing_file: text(directory, "loop/backing_file"),
@@ -111,40 +110,24 @@ impl Block {
         })
     }
 
-    /// Reads the partition with this `number` of the device with the kernel name `disk`.
-    fn read_partition(
-        root: &Root,
-        directory: &Path,
-        links: &LinksByDevice,
-        disk: &str,
-        number: &str,
-    ) -> Option<Self> {
-        let whole = Self::read(root, &root.path(SYS_BLOCK).join(disk), links);
-        let serial = whole.and_then(|whole| whole.serial).map(|serial| serial::of_partition(&serial, number));
-        Some(Self { serial, disk: Some(disk.to_owned()), ..Self::read(root, directory, links)? })
-    }
-
     fn is_same(&self, other: &Self) -> bool {
         self.name == other.name || (self.serial.is_some() && self.serial == other.serial)
     }
 }
 
-/// Returns the serial of the device at `path`. Unlike [`Devices::read`], it does not read all other devices.
+/// Returns the serial of the device at `path`. Unlike [`Devices::read`], it asks no other disk, which could hang.
 pub(crate) fn serial_at(root: &Root, path: &Path) -> Option<String> {
     let wanted = root.device_number(path)?;
-    let find_in = |directory: &str| {
-        let directory = root.path(directory);
-        let is_wanted =
-            |name: &String| root.device_number(&Path::new("/dev").join(name)).as_ref() == Some(&wanted);
-        entries(&directory).into_iter().find(is_wanted).map(|name| directory.join(name))
+    let is_wanted = |entry: &SysfsEntry| {
+        let name = entry.directory.file_name().unwrap_or_default().to_string_lossy();
+        root.device_number(Path::new(&device_file(&name))).as_ref() == Some(&wanted)
     };
-    if let Some(disk) = find_in(SYS_BLOCK) {
-        return serial::of(&disk, &[]);
-    }
+    sysfs_entries(root).into_iter().find(is_wanted)?.read(root, &links_by_device(root))?.serial
+}
 
-    // The directory of a partition is inside that of its disk.
-    let partition = find_in("/sys/class/block")?.canonicalize().ok()?;
-    Some(serial::of_partition(&serial::of(partition.parent()?, &[])?, &text(&partition, "partition")?))
+/// Returns the node in `/dev` of the device with this name in sysfs, which writes a `/` as `!`.
+fn device_file(name: &str) -> String {
+    format!("/dev/{}", name.replace('!', "/"))
 }
 
 /// Returns a path that is likely to be the same after a reboot and on other servers, if the device has one.
@@ -389,41 +372,62 @@ impl<'a> Devices<'a> {
 /// or have no size.
 fn read_all_blocks(root: &Root) -> Vec<Block> {
     let links = links_by_device(root);
-    let sys_block = root.path(SYS_BLOCK);
-    let mut blocks = Vec::new();
-
-    for name in entries(&sys_block) {
-        let directory = sys_block.join(&name);
-        if let Some(MappedPartition { disk, number }) = MappedPartition::read(&directory) {
-            blocks.extend(Block::read_partition(root, &directory, &links, &disk, &number));
-        } else {
-            blocks.extend(Block::read(root, &directory, &links));
-        }
-
-        // The kernel's own partitions are subdirectories of their disk.
-        for entry in entries(&directory).iter().filter(|entry| entry.starts_with(&name)) {
-            let subdirectory = directory.join(entry);
-            if let Some(number) = text(&subdirectory, "partition") {
-                blocks.extend(Block::read_partition(root, &subdirectory, &links, &name, &number));
-            }
-        }
-    }
+    let mut blocks: Vec<_> =
+        sysfs_entries(root).iter().filter_map(|entry| entry.read(root, &links)).collect();
 
     // `Devices::named` uses a binary search.
     blocks.sort_by(|a, b| a.name.cmp(&b.name));
     blocks
 }
 
-/// A partition that kpartx has created on a mapped device. sysfs lists it like a disk of its own.
-struct MappedPartition {
+/// The place of a block device in sysfs.
+struct SysfsEntry {
+    directory: PathBuf,
+    partition: Option<Partition>,
+}
+
+impl SysfsEntry {
+    fn read(&self, root: &Root, links: &LinksByDevice) -> Option<Block> {
+        let block = Block::read(root, &self.directory, links)?;
+        let Some(Partition { disk, number }) = &self.partition else { return Some(block) };
+
+        let whole = Block::read(root, &root.path(SYS_BLOCK).join(disk), links);
+        let serial = whole.and_then(|whole| whole.serial).map(|serial| serial::of_partition(&serial, number));
+        Some(Block { serial, disk: Some(disk.clone()), ..block })
+    }
+}
+
+fn sysfs_entries(root: &Root) -> Vec<SysfsEntry> {
+    let sys_block = root.path(SYS_BLOCK);
+    let mut found = Vec::new();
+
+    for name in entries(&sys_block) {
+        let directory = sys_block.join(&name);
+
+        // The kernel's own partitions are subdirectories of their disk.
+        for entry in entries(&directory).iter().filter(|entry| entry.starts_with(&name)) {
+            let directory = directory.join(entry);
+            if let Some(number) = text(&directory, "partition") {
+                found.push(SysfsEntry {
+                    directory,
+                    partition: Some(Partition { disk: name.clone(), number }),
+                });
+            }
+        }
+        found.push(SysfsEntry { partition: Partition::of_kpartx(&directory), directory });
+    }
+    found
+}
+
+struct Partition {
     /// The kernel name of the partitioned device.
     disk: String,
     number: String,
 }
 
-impl MappedPartition {
-    /// Returns `None` unless the device with this sysfs `directory` is a partition that kpartx has created.
-    fn read(directory: &Path) -> Option<Self> {
+impl Partition {
+    /// Recognizes a partition that kpartx has created on a mapped device. sysfs lists it like a disk of its own.
+    fn of_kpartx(directory: &Path) -> Option<Self> {
         // The UUID is that of the partitioned device, with a prefix such as `part1-`.
         let uuid = text(directory, "dm/uuid")?;
         let (number, _) = uuid.strip_prefix("part")?.split_once('-')?;

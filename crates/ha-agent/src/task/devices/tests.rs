@@ -63,6 +63,18 @@ fn server() -> (tempfile::TempDir, Root) {
     (directory, root)
 }
 
+/// `ha.d` gets its serials from the list, and a target does not start if a probe reports another one.
+#[test]
+fn a_probe_finds_the_listed_serial_of_each_device() {
+    let (_directory, root) = server();
+    let of_mapped_partition = serial_at(&root, Path::new("/dev/dm-2"));
+    assert_eq!(of_mapped_partition.as_deref(), Some("t10.ATA_QEMU_HARDDISK_QM1-part1"));
+
+    for Block { name, serial, .. } in read_all_blocks(&root) {
+        assert_eq!(serial_at(&root, Path::new(&device_file(&name))), serial, "{name}");
+    }
+}
+
 #[test]
 fn each_device_has_its_serial_its_best_path_and_its_use() {
     let (_directory, root) = server();
