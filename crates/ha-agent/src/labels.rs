@@ -5,7 +5,7 @@ use coordinatool_ha_model::file_system::format::MGS;
 use coordinatool_ha_model::file_system::names::parse_target;
 use coordinatool_ha_model::protocol::ResourceSpec;
 
-use crate::in_use::wants_mountpoint_made;
+use crate::local_storage::wants_mountpoint_made;
 
 const SIGNS: [char; 4] = ['-', '=', ':', '+'];
 

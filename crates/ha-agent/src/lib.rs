@@ -21,11 +21,11 @@
 mod disk_reserve;
 mod exec_in;
 mod host;
-mod in_use;
 mod intents;
 mod isolation;
 mod labels;
 mod listener;
+mod local_storage;
 mod main_processes;
 pub mod mounts;
 mod multi_mount;

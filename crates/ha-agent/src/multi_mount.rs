@@ -13,8 +13,9 @@ use coordinatool_ha_model::protocol::{Action, Operation};
 use coordinatool_system::program;
 use tokio::time::sleep;
 
-use crate::in_use::{is_mounted_in_kernel, path_of};
 use crate::labels::{WrongTarget, check_label};
+use crate::local_storage::in_use::is_mounted_in_kernel;
+use crate::local_storage::path_of;
 use crate::pools;
 use crate::root::Root;
 use crate::runner::environment;

@@ -32,7 +32,8 @@ use super::resource_agent::{FindError, MetadataCache, ResourceAgent};
 use super::root::{MountpointError, Root};
 use super::task::{QueryResultFile, TaskPaths};
 use super::write_test::WriteTest;
-use crate::{in_use, resource_agent, task};
+use crate::local_storage::{in_use, mount_table, probe_facts, wants_mountpoint_made};
+use crate::{resource_agent, task};
 
 /// Time limit for locating the resource agent and determining the operation's timeout. If this limit is
 /// exceeded, the operation is not run, because the manager may have stopped waiting for the operation.
@@ -164,10 +165,7 @@ impl OperationRunner {
                 let result = self.execute_and_verify(operation_id, &operation, &prepared).await;
                 unique_parameters =
                     self.metadata.unique_parameters(&prepared.resource_agent, &operation).await;
-                if matches!(operation.action, Action::Probe | Action::Start) {
-                    unique_parameters
-                        .extend(self.probe_facts(&operation).await.iter().map(ToString::to_string));
-                }
+                unique_parameters.extend(self.facts_after(&operation).await.iter().map(ToString::to_string));
                 advised_interval_ms = prepared.advised_interval.map(milliseconds);
                 result
             }
@@ -194,16 +192,20 @@ impl OperationRunner {
         }
     }
 
-    async fn probe_facts(&self, probe: &Operation) -> Vec<ProbeFact> {
-        let mut facts = Vec::from_iter(in_use::device_of_target(&self.paths.root, &probe.resource).await);
-        facts.extend(in_use::serial_of_target(&self.paths.root, &probe.resource).await);
-        if in_use::lacks_mountpoint(&self.paths.root, &probe.resource).await {
-            facts.push(ProbeFact::NoMountpoint);
+    async fn facts_after(&self, operation: &Operation) -> Vec<ProbeFact> {
+        let (root, resource) = (&self.paths.root, &operation.resource);
+        match operation.action {
+            Action::Probe => {
+                let mut facts = probe_facts::all(root, resource).await;
+                if self.write_test.is_failing() {
+                    facts.push(ProbeFact::UnwritableState);
+                }
+                facts
+            }
+            // The device may have appeared only after the last probe.
+            Action::Start => Vec::from_iter(probe_facts::serial(root, resource).await),
+            _ => Vec::new(),
         }
-        if self.write_test.is_failing() {
-            facts.push(ProbeFact::UnwritableState);
-        }
-        facts
     }
 
     /// Runs the resource agent, and verifies its report. "Not running" becomes a failure if the storage is in use
@@ -221,7 +223,7 @@ impl OperationRunner {
         // Only a monitor fails for this. A probe must find the target, so that the manager then remounts it.
         if matches!(operation.action, Action::Monitor { .. })
             && outcome.succeeded()
-            && let Some(how) = in_use::out_of_service(&self.paths.root, &operation.resource).await
+            && let Some(how) = mount_table::out_of_service(&self.paths.root, &operation.resource).await
         {
             return (GENERIC_FAILURE, how);
         }
@@ -261,7 +263,7 @@ impl OperationRunner {
         let resource_agent = tokio::task::spawn_blocking(move || -> Result<_, PrepareError> {
             if action == Action::Start {
                 prepare_target(&root, &resource)?;
-                in_use::check_mountpoint_of(&root, &resource)?;
+                mount_table::check_mountpoint_of(&root, &resource)?;
             }
             Ok(resource_agent::find(&ocf_root, &resource)?)
         })
@@ -479,7 +481,7 @@ fn why_stop_would_hang(root: &Root, operation: &Operation) -> Option<String> {
 /// Waits for a target's device and creates its mount point, if `make_mountpoint` is set. The host may have
 /// just booted, and may never have mounted this target.
 fn prepare_target(root: &Root, resource: &ResourceSpec) -> Result<(), MountpointError> {
-    if !in_use::wants_mountpoint_made(resource) {
+    if !wants_mountpoint_made(resource) {
         return Ok(());
     }
 
@@ -502,7 +504,7 @@ async fn with_kernel_device_name(paths: &TaskPaths, operation: &Operation) -> Op
         return None;
     }
 
-    let mount = in_use::own_mount(&paths.root, &operation.resource).await?;
+    let mount = mount_table::own_mount(&paths.root, &operation.resource).await?;
     let mut adjusted = operation.clone();
     adjusted.resource.parameters.insert("target".to_owned(), mount.source);
 

@@ -17,7 +17,7 @@ use super::devices::{Devices, PoolDisk};
 use super::signature::Inspection;
 use super::step::{Step, StepError};
 use super::{TaskPaths, capture, zfs};
-use crate::in_use;
+use crate::local_storage::mount_table;
 use crate::root::Root;
 use crate::task::{format_intents, signature};
 
@@ -179,7 +179,7 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
     };
 
     step.paths.root.make_mountpoint(&wanted.mountpoint)?;
-    in_use::check_mountpoint_is_free(&step.paths.root, &wanted.mountpoint, path)?;
+    mount_table::check_mountpoint_is_free(&step.paths.root, &wanted.mountpoint, path)?;
 
     // Store the stage before the mount. The MGS may register the target even if this host crashes during the
     // mount.
