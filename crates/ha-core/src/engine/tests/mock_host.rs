@@ -29,6 +29,8 @@ pub(super) struct MockHost {
     pub(super) uuid: Option<String>,
     /// What the probes of each resource report.
     pub(super) facts: BTreeMap<ResourceId, ProbeFact>,
+    /// Facts that become true during the next start.
+    pub(super) facts_from_start: BTreeMap<ResourceId, ProbeFact>,
     /// Resources whose probes fail while they are inactive.
     pub(super) failing_probes: BTreeSet<ResourceId>,
     /// The kernel is running but refuses connections, because no agent is listening.
@@ -85,6 +87,7 @@ impl MockHost {
             holds_exit: false,
             uuid: None,
             facts: BTreeMap::new(),
+            facts_from_start: BTreeMap::new(),
             failing_probes: BTreeSet::new(),
             version: 1,
             protection: ProtectionReport::default(),
@@ -197,6 +200,7 @@ impl MockHost {
             _ if is_mounted_elsewhere && self.active.contains(&resource) => 1,
             Action::Start => {
                 self.active.insert(resource.clone());
+                self.facts.append(&mut self.facts_from_start);
                 0
             }
             Action::Stop => {

@@ -82,9 +82,21 @@ fn a_target_does_not_fail_over_to_a_copy_of_its_disk() {
     assert_eq!(starts(&harness), ["h0"]);
     assert!(harness.has_alert(AlertKind::GroupDown, MDT), "{:#?}", harness.status().alerts);
 
+    harness.host("h1").facts.clear();
+    harness.run(2 * MINUTE);
+    assert_eq!(starts(&harness), ["h0"], "a serial that cannot be read is no reason to trust the disk");
+
     harness.host("h1").facts.insert(MDT.into(), ProbeFact::Serial("s1".to_owned()));
     harness.run(2 * MINUTE);
     assert!(harness.is_on(MDT, "h1"), "{:?}", harness.waits(MDT));
+}
+
+#[test]
+fn a_copy_that_appears_during_the_start_raises_an_alert() {
+    let mut harness = Harness::new(file_system("device: /dev/mapper/m, hosts: [h0, h1], serial: s1"));
+    harness.host("h0").facts_from_start.insert(MDT.into(), ProbeFact::Serial("copy".to_owned()));
+    harness.until("the target is running on its home host", |harness| harness.is_on(MDT, "h0"));
+    assert!(harness.has_alert(AlertKind::TargetNotInService, MDT), "{:#?}", harness.status().alerts);
 }
 
 #[test]

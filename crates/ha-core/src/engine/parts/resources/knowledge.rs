@@ -32,7 +32,7 @@ pub(crate) struct Definition {
     pub hosts_without_mountpoint: BTreeSet<HostId>,
     /// The `serial` of the target in `ha.d`.
     pub configured_serial: Option<String>,
-    /// The serial of the target's block device, as the last probe or start on each host has read it.
+    /// The serial of the target's block device, as a probe or start has last read it on each host.
     pub serials: BTreeMap<HostId, String>,
     /// Other definitions that may use the same storage as this one ([`crate::engine::same_storage`]). In each
     /// such pair, one definition is no longer configured.

@@ -36,7 +36,11 @@ impl Resources {
 
     pub(crate) fn note_serial(&mut self, definition: DefinitionId, host: &HostId, facts: &[ProbeFact]) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
-        definition.serials.remove(host);
+
+        // The read of a serial can time out, so the last one counts until the disk is gone.
+        if facts.contains(&ProbeFact::NoDevice) {
+            definition.serials.remove(host);
+        }
         for fact in facts {
             if let ProbeFact::Serial(serial) = fact {
                 definition.serials.insert(host.clone(), serial.clone());
