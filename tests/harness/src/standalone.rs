@@ -89,6 +89,10 @@ impl Daemon {
     }
 
     fn start_in(setup: Setup, dir: TestDirectory) -> Self {
+        // Tests limit the daemon's resident memory, which transparent huge pages would round up on some hosts.
+        // Children inherit this setting (prctl(2)).
+        nix::sys::prctl::set_thp_disable(true).expect("cannot disable transparent huge pages");
+
         let process = Process::spawn_piped(
             "coordinatool",
             Self::command(&setup, dir.path()),
