@@ -100,6 +100,18 @@ fn a_copy_that_appears_during_the_start_raises_an_alert() {
 }
 
 #[test]
+fn a_target_with_a_new_name_for_its_disk_is_still_configured() {
+    let mut harness = Harness::new(file_system("device: /dev/disk/by-label/m, hosts: [h0, h1]"));
+    harness.until("the target is running on its home host", |harness| harness.is_on(MDT, "h0"));
+
+    let config = Box::new(file_system("device: /dev/disk/by-id/wwn-1, hosts: [h0, h1]"));
+    harness.submit(Command::Reload { config }).unwrap();
+    harness.run(MINUTE);
+    assert_eq!(starts(&harness), ["h0"]);
+    assert!(!harness.has_alert(AlertKind::TargetNotInService, MDT), "{:#?}", harness.status().alerts);
+}
+
+#[test]
 fn a_reload_does_not_lift_the_hold_of_a_running_e2fsck() {
     for after in [
         "device: /dev/mapper/m, hosts: [h0, h1]",

@@ -540,8 +540,12 @@ impl View<'_> {
             else {
                 continue;
             };
-            if self.may_act() && self.resources.same_resource(*id).all(|(_, other)| !other.is_configured) {
-                let name = &definition.spec.id;
+
+            // After a reload with another name for the same disk, both definitions find the mount.
+            let name = &definition.spec.id;
+            let is_configured = self.resources.running_on(name) == Some(host)
+                || self.resources.same_resource(*id).any(|(_, other)| other.is_configured);
+            if self.may_act() && !is_configured {
                 let text = format!(
                     "{name} is mounted on {host}, but is no longer configured, and will not be restarted or failed over"
                 );
@@ -561,7 +565,7 @@ impl View<'_> {
         {
             let text = format!(
                 "the configuration has lost {} of the earlier targets, such as {first}, so they are not started; put \
-                 their file in ha.d back, or confirm the change with `ctool ha reload`",
+                 them back, or confirm the change with `ctool ha reload`",
                 unmounted.len()
             );
             let since = self.leadership.started_at_wall();
