@@ -251,6 +251,7 @@ fn operation_runner(
         isolation: state.isolation.clone(),
         main_processes: state.main_processes.clone(),
         write_test: write_test::WriteTest::start(state.directory.join("write-test"))?,
+        copy_check: Default::default(),
         metadata: resource_agent::MetadataCache::default(),
         pending: Default::default(),
         test_id: options.test_id.clone(),

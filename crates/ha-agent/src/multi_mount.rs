@@ -124,16 +124,12 @@ async fn protection(root: &Root, disk: &Disk) -> Option<Protection> {
     }
 }
 
-pub(crate) async fn file_system_uuid(root: &Root, device: &str) -> Option<String> {
-    ldiskfs::uuid(&dumpe2fs(root, device).await?).map(str::to_owned)
-}
-
 async fn mmp_block(root: &Root, device: &str) -> Option<MmpBlock> {
     MmpBlock::parse(&dumpe2fs(root, device).await?)
 }
 
 /// `dumpe2fs` opens the device read-only, and bypasses the page cache for the MMP block (`ext2fs_mmp_read`).
-async fn dumpe2fs(root: &Root, device: &str) -> Option<String> {
+pub(crate) async fn dumpe2fs(root: &Root, device: &str) -> Option<String> {
     output(root, "dumpe2fs", &[OsStr::new("-h"), path_of(device).as_os_str()]).await
 }
 

@@ -32,6 +32,7 @@ use super::resource_agent::{FindError, MetadataCache, ResourceAgent};
 use super::root::{MountpointError, Root};
 use super::task::{QueryResultFile, TaskPaths};
 use super::write_test::WriteTest;
+use crate::local_storage::copies::CopyCheck;
 use crate::local_storage::{in_use, mount_table, probe_facts, wants_mountpoint_made};
 use crate::{resource_agent, task};
 
@@ -74,6 +75,7 @@ pub(crate) struct OperationRunner {
     /// The pid files of the operations' main processes.
     pub main_processes: MainProcesses,
     pub write_test: WriteTest,
+    pub copy_check: CopyCheck,
     /// Cached metadata of resource agents.
     pub metadata: MetadataCache,
     /// Operations that have not started yet.
@@ -227,7 +229,7 @@ impl OperationRunner {
         {
             return (GENERIC_FAILURE, how);
         }
-        override_if_storage_in_use(&self.paths.root, operation, outcome, reason).await
+        override_if_storage_in_use(&self.paths.root, &self.copy_check, operation, outcome, reason).await
     }
 
     /// Returns whether an operation has left processes behind. Short-lived children get a moment to exit.
@@ -524,6 +526,7 @@ async fn with_kernel_device_name(paths: &TaskPaths, operation: &Operation) -> Op
 /// use on this machine.
 async fn override_if_storage_in_use(
     root: &Root,
+    copy_check: &CopyCheck,
     operation: &Operation,
     outcome: Outcome,
     reason: String,
@@ -546,7 +549,12 @@ async fn override_if_storage_in_use(
     if operation.action == Action::Stop {
         in_use::wait_for_end_of_unmount(root, &operation.resource, UNMOUNT_TAIL).await;
     }
-    match in_use::in_use(root, &operation.resource).await {
+    let mut found = in_use::in_use(root, &operation.resource).await;
+    if found.is_none() {
+        found = copy_check.mounted_copy(root, &operation.resource).await;
+    }
+
+    match found {
         Some(how) => {
             let reason = format!("{} reports {outcome}, but {how}", operation.resource.kind);
             (GENERIC_FAILURE, reason)

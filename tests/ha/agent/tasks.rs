@@ -417,6 +417,39 @@ fn a_target_is_not_stopped_while_a_copy_of_its_disk_is_mounted() {
     }
 }
 
+#[test]
+fn a_copy_is_found_on_any_mount_point_without_reading_the_disk_in_each_probe() {
+    let mut server = Server::start("copy-elsewhere");
+    let root = server.root.path().to_owned();
+    let script = format!("#!/bin/sh\necho >> {root:?}/reads\nexec /sbin/dumpe2fs -h {root:?}$2\n");
+    write_program(&root.join("bin/dumpe2fs"), &script);
+    let mut mkfs = Command::new("/sbin/mkfs.ext4");
+    assert!(
+        mkfs.args(["-qF", "-L", "fs-OST0000"])
+            .arg(root.join("dev/sdb"))
+            .arg("4M")
+            .status()
+            .unwrap()
+            .success()
+    );
+
+    for (label, expected, reads) in
+        [("fs-OST0001", 7, 1), ("fs-OST0001", 7, 1), ("fs-OST0000", 1, 2), ("fs-OST0000", 1, 3)]
+    {
+        server.write(
+            "proc/self/mountinfo",
+            &format!("40 28 0:61 / /mnt/tmp ro - lustre /dev/sdc ro,svname={label}\n"),
+        );
+        let parameters =
+            [("device", "/dev/sdb"), ("directory", "/mnt/ost"), ("fstype", "lustre"), ("say", "exit 7")];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let order = server.manager.order_of("test/Script", "ost", Action::Probe, parameters, None);
+
+        assert_eq!(server.manager.finished(order).outcome, Outcome::Exited(expected), "{label}");
+        assert_eq!(fs::read(root.join("reads")).unwrap().len(), reads, "{label}");
+    }
+}
+
 /// A loop device, detached on drop.
 struct Loop(PathBuf);
 

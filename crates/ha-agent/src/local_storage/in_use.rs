@@ -14,11 +14,9 @@ use coordinatool_system::program;
 use coordinatool_system::program::RunError;
 use tokio::time::{Instant, sleep};
 
-use super::mount_table::{occupant_of, possible_mount};
-use super::{in_blocking_thread, is_missing, path_of};
+use super::mount_table::{mounted_targets, possible_mount};
+use super::{device_of_target, in_blocking_thread, is_missing, path_of};
 use crate::labels::label_of;
-use crate::mounts::Mount;
-use crate::multi_mount::file_system_uuid;
 use crate::pools::{self, PoolState};
 use crate::root::Root;
 use crate::runner::environment;
@@ -34,10 +32,7 @@ pub(crate) async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<Strin
         return Some(how);
     }
     let Some(mount) = in_blocking_thread(root, resource, possible_mount).await else {
-        return match in_blocking_thread(root, resource, hidden_mount).await {
-            Some(how) => Some(how),
-            None => mounted_copy(root, resource).await,
-        };
+        return in_blocking_thread(root, resource, hidden_mount).await;
     };
 
     // A dataset that is mounted as an ordinary file system is not a Lustre target. `lustre/Lustre` could
@@ -49,28 +44,14 @@ pub(crate) async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<Strin
     Some(format!("{} is mounted on {}", mount.source, mount.point))
 }
 
-/// Describes a mount of the same target from another disk, such as a snapshot, on the target's mount point. This needs
-/// no configured label, so it also covers MGTs and the targets in `ha.yaml`.
-async fn mounted_copy(root: &Root, resource: &ResourceSpec) -> Option<String> {
-    let Mount { source, point, .. } = in_blocking_thread(root, resource, occupant_of).await?;
-    let device = storage::device(resource)?;
-    if file_system_uuid(root, device).await? != file_system_uuid(root, &source).await? {
-        return None;
-    }
-    Some(format!("{source} is mounted on {point}, and has the same file system UUID as {device}"))
-}
-
 /// Describes a target that the kernel still has mounted, although this process's mount table does not show its device.
 fn hidden_mount(root: &Root, resource: &ResourceSpec) -> Option<String> {
-    if !storage::is_target(resource) {
-        return None;
-    }
-    let device = storage::device(resource)?;
+    let device = device_of_target(resource)?;
 
     // The device's name may now lead to a copy of the target, or to a new node of a disk that has returned. All
     // separate MGTs have the same label, so theirs counts only if the devices cannot be compared.
     if let Some(label) = label_of(resource)
-        && let Some(source) = source_of_target(root, label)
+        && let Some(source) = mounted_targets(root).remove(label)
         && (label != MGS || is_missing(root, device) || is_missing(root, &source))
     {
         return Some(format!("the kernel still has {source} mounted as {label}"));
@@ -83,19 +64,6 @@ fn hidden_mount(root: &Root, resource: &ResourceSpec) -> Option<String> {
         "the kernel still has {device} mounted: look for another mount namespace, or for an open file \
          after `umount -l`"
     ))
-}
-
-/// Returns the device from which the target with this label is mounted. Sysfs still has it after a lazy unmount
-/// (`mntdev_show` in `lustre/osd-ldiskfs/osd_lproc.c`).
-fn source_of_target(root: &Root, label: &str) -> Option<String> {
-    let mounts = root.mountinfo().unwrap_or_default();
-    let mut targets = mounts.lines().filter_map(Mount::parse).filter_map(|mount| mount.target());
-    if let Some(target) = targets.find(|target| target.label == label) {
-        return Some(target.device);
-    }
-
-    let device = fs::read_to_string(root.path(format!("/sys/fs/lustre/osd-ldiskfs/{label}/mntdev"))).ok()?;
-    Some(device.trim_end().to_owned())
 }
 
 /// Each mounted file system has a directory in sysfs (`ext4_register_sysfs` in Linux's `fs/ext4/sysfs.c`). That

@@ -1,5 +1,6 @@
 //! Looks directly at a resource's storage on this machine, without asking its resource agent.
 
+pub(crate) mod copies;
 pub(crate) mod in_use;
 pub(crate) mod mount_table;
 pub(crate) mod probe_facts;
@@ -9,6 +10,7 @@ mod tests;
 use std::path::{Path, PathBuf};
 
 use coordinatool_ha_model::protocol::ResourceSpec;
+use coordinatool_ha_model::storage;
 
 use crate::root::Root;
 
@@ -25,6 +27,10 @@ async fn in_blocking_thread<T: Send + 'static>(
 /// Returns whether this agent creates the resource's mount point before a start.
 pub(crate) fn wants_mountpoint_made(resource: &ResourceSpec) -> bool {
     resource.parameters.get("make_mountpoint").is_some_and(|value| value == "true")
+}
+
+fn device_of_target(resource: &ResourceSpec) -> Option<&str> {
+    if storage::is_target(resource) { storage::device(resource) } else { None }
 }
 
 /// Returns false for the name of a dataset.

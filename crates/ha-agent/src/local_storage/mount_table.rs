@@ -1,10 +1,12 @@
 //! Finds a resource's mount in the mount table, and other targets on its mount point.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use coordinatool_ha_model::file_system::format::MGS;
 use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_ha_model::storage;
+use coordinatool_system::block::{entries, text};
 
 use super::{in_blocking_thread, is_missing, path_of};
 use crate::labels::{check_label, label_of};
@@ -38,6 +40,23 @@ fn mounted_as(root: &Root, resource: &ResourceSpec, label: Option<&str>) -> Opti
         return None;
     }
     if is_missing(root, device) || is_missing(root, &mount.source) { Some(mount) } else { None }
+}
+
+/// Returns the device of each mounted target, by its label. Sysfs still has a target after a lazy unmount
+/// (`mntdev_show` in `lustre/osd-ldiskfs/osd_lproc.c`).
+pub(super) fn mounted_targets(root: &Root) -> BTreeMap<String, String> {
+    let mut devices = BTreeMap::new();
+    let sysfs = root.path("/sys/fs/lustre/osd-ldiskfs");
+    for label in entries(&sysfs) {
+        if let Some(device) = text(&sysfs.join(&label), "mntdev") {
+            devices.insert(label, device);
+        }
+    }
+
+    let mounts = root.mountinfo().unwrap_or_default();
+    let targets = mounts.lines().filter_map(Mount::parse).filter_map(|mount| mount.target());
+    devices.extend(targets.map(|target| (target.label, target.device)));
+    devices
 }
 
 /// Describes why a mount does not serve the resource's target. Resource agents report any mount as running.

@@ -6,7 +6,7 @@ use coordinatool_ha_model::protocol::{ProbeFact, ResourceSpec};
 use coordinatool_ha_model::storage;
 
 use super::mount_table::occupant_of;
-use super::{in_blocking_thread, is_missing, path_of, wants_mountpoint_made};
+use super::{device_of_target, in_blocking_thread, is_missing, path_of, wants_mountpoint_made};
 use crate::root::Root;
 use crate::task::devices::serial_at;
 
@@ -35,10 +35,6 @@ fn device(root: &Root, resource: &ResourceSpec) -> Option<ProbeFact> {
         return Some(ProbeFact::NoDevice);
     }
     root.device_number(&path_of(name)).map(ProbeFact::Device)
-}
-
-fn device_of_target(resource: &ResourceSpec) -> Option<&str> {
-    if storage::is_target(resource) { storage::device(resource) } else { None }
 }
 
 /// Reports a mount point on which the start of a target would fail. Either another target is mounted there, or the
