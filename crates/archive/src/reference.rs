@@ -94,6 +94,12 @@ impl References {
                     continue 'list;
                 };
 
+                // If a mover replaces a reference while `rsync -X` runs, the backup gets the old name with an empty
+                // value (`send_xattr_request` in rsync's `xattrs.c`). A copy-back then puts that on the file.
+                if value.is_empty() {
+                    continue;
+                }
+
                 // Skip references that contain another FID. `cp -a` copies them from the source file, with
                 // all other xattrs.
                 let (described_fid, version) = decode(&value).map_err(|_| unparsable(fid, *number))?;

@@ -105,6 +105,8 @@ pub fn xattrs(file: &File) -> Result<Vec<(OsString, Vec<u8>)>> {
 
 pub fn stamp(file: &File, fid: Fid) -> Result<Option<Stamp>> {
     match attributes::extended(file, Stamp::XATTR).or_cannot("read the file's stamp")? {
+        // `rsync -X` makes an empty copy of an xattr that is removed while it runs.
+        Some(value) if value.is_empty() => Ok(None),
         Some(value) => Stamp::decode(fid, &value).map_err(|error| Error::Lustre {
             errno: libc::EPROTO,
             message: format!(

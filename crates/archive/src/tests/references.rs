@@ -79,6 +79,17 @@ fn references_of_format_1_are_read_and_those_of_other_files_ignored() {
 }
 
 #[test]
+fn the_empty_reference_from_a_backup_counts_as_missing_and_is_replaced() {
+    let file = Attributes::default();
+    file.create("trusted.coordinatool.copy.1", b"").unwrap();
+
+    let references = References::read(&file, FID).unwrap();
+    assert_eq!(references.current(), None);
+    assert_eq!(references.replace(&file, FID, version(2)), Ok(Replacement::Done));
+    assert_eq!(file.names().unwrap(), ["trusted.coordinatool.copy.2"]);
+}
+
+#[test]
 fn only_the_referenced_bytes_are_restored() {
     type Change = fn(&Site);
     let cases: [(&str, Change, Option<&str>); 6] = [
