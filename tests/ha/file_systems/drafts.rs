@@ -263,3 +263,24 @@ fn a_target_whose_disk_has_another_serial_keeps_running_but_does_not_move() {
     assert_output(&cluster, "move home-OST0000 --to h1", 1, &["but ha.d has other"]);
     assert_eq!(cluster.site().mounted()["home-OST0000"], "h0");
 }
+
+#[test]
+fn a_target_that_only_the_mgs_knows_raises_an_alert_until_it_is_retired() {
+    let (cluster, _) = imported_pair();
+    let device = cluster.add_disk(1, &["h0", "h1"]).path;
+    cluster
+        .site()
+        .run("h0", &format!("mkfs.lustre --ost --mgsnode=10.0.0.1@tcp --fsname=home --index=1 {device}"));
+    cluster.site().make_directory("h0", "/mnt/new");
+    cluster.site().run("h0", &format!("mount -t lustre {device} /mnt/new"));
+    cluster.site().run("h0", "umount /mnt/new");
+
+    // A reload makes the manager read the MGS's log at once.
+    cluster.run_client("reload -y");
+    crate::problems::wait_alert(&cluster, "home-OST0001", AlertKind::TargetNotInService);
+
+    cluster.site().run("h0", "lctl conf_param home-OST0001.osc.active=0");
+    cluster.run_client("reload -y");
+    cluster
+        .wait("the alert clears", |status| !status.has_alert("home-OST0001", AlertKind::TargetNotInService));
+}

@@ -187,6 +187,11 @@ impl Engine {
             self.store_service_nodes(now, target.name.clone(), nids.unwrap_or_default());
         }
         self.nids.client_log_answered(name, missing);
+
+        // The remaining targets are not configured, which is right only for retired ones.
+        let retired = llog::deactivated_targets(&log);
+        let unconfigured = registered.into_keys().filter(|target| !retired.contains(target.as_str()));
+        self.nids.note_unconfigured(name, unconfigured, now);
     }
 
     /// Reads the MGS NIDs from the mount options of MDT0000, and stores them as the service nodes of the

@@ -6,7 +6,7 @@
 //! `lcfg_data_table` in `lustre_cfg.h`). Only parameters contain free text, and they come last. Other lines
 //! are ignored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_ha_api::file_system::parameters::Method;
 
@@ -125,6 +125,21 @@ pub fn assignments(text: &str) -> impl Iterator<Item = Assignment<'_>> {
     text.lines().filter_map(Record::read).filter_map(|record| record.assignment())
 }
 
+/// Returns the targets of a client log that are deactivated permanently (`mgs_write_log_param` in
+/// `lustre/mgs/mgs_llog.c`).
+pub fn deactivated_targets(text: &str) -> BTreeSet<&str> {
+    let mut deactivated = BTreeSet::new();
+    for setting in assignments(text).filter(|setting| matches!(setting.name, "osc.active" | "mdc.active")) {
+        let Some((target, _)) = setting.device.rsplit_once('-') else { continue };
+        if setting.value == "0" {
+            deactivated.insert(target);
+        } else {
+            deactivated.remove(target);
+        }
+    }
+    deactivated
+}
+
 /// Returns the MDTs and OSTs in a client log by name, such as `testfs0-OST0005`. Each has its NIDs in the
 /// order in which clients try them.
 pub fn targets(text: &str) -> BTreeMap<String, Vec<String>> {
@@ -196,6 +211,16 @@ mod tests {
             - { index: 3, event: setup, device: a-OST000a-osc, UUID: a-OST000a_UUID, node: 10.0.0.1@o2ib }
             - { index: 4, event: add_conn, device: a-OST000b-osc, node: 10.0.0.1@o2ib }";
         assert_eq!(nids(log), ["a-OST000a 10.0.0.1@o2ib fd00::1@tcp"]);
+    }
+
+    #[test]
+    fn the_last_record_decides_whether_a_target_is_deactivated() {
+        let log = "- { index: 1, event: conf_param, device: a-OST0000-osc, parameter: osc.active=0 }
+            - { index: 2, event: conf_param, device: a-OST0001-osc, parameter: osc.active=0 }
+            - { index: 3, event: conf_param, device: a-OST0000-osc, parameter: osc.active=1 }
+            - { index: 4, event: conf_param, device: a-OST0002-osc, parameter: osc.checksums=0 }
+            - { index: 5, event: conf_param, device: a-MDT0001-mdc, parameter: mdc.active=0 }";
+        assert_eq!(deactivated_targets(log), ["a-MDT0001", "a-OST0001"].into());
     }
 
     #[test]

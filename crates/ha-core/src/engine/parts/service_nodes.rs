@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_base::time::Mono;
+use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::ids::{GroupId, HostId};
 use coordinatool_ha_model::config::Config;
 
@@ -41,6 +41,8 @@ pub(crate) struct Nids {
     excluded: Exclusions,
     /// By file system.
     unregistered: BTreeMap<String, UnregisteredTargets>,
+    /// By file system: the active targets in the client log that `ha.d` lacks, and when each was first seen.
+    unconfigured: BTreeMap<String, BTreeMap<String, Now>>,
 }
 
 /// Read-only accessors.
@@ -61,6 +63,10 @@ impl Nids {
         self.unregistered.get(system).is_some_and(|targets| targets.confirmed.contains(target))
     }
 
+    pub(crate) fn unconfigured(&self, system: &str) -> impl Iterator<Item = (&String, &Now)> {
+        self.unconfigured.get(system).into_iter().flatten()
+    }
+
     /// A target of the group that clients would not find on the host.
     pub(crate) fn unreachable_target(&self, group: &GroupId, host: &HostId) -> Option<&String> {
         self.excluded.get(group)?.get(host)
@@ -73,6 +79,9 @@ impl Nids {
     pub(crate) fn configure(&mut self, config: &Config) {
         self.of_hosts.retain(|host, _| config.hosts.contains_key(host));
         self.unregistered.retain(|system, _| config.file_systems.contains_key(system));
+        self.unconfigured.retain(|system, _| {
+            config.settings.check_service_nodes && config.file_systems.contains_key(system)
+        });
         self.queried.clear();
     }
 
@@ -105,6 +114,20 @@ impl Nids {
         let targets = self.unregistered.entry(system.to_owned()).or_default();
         targets.confirmed = &targets.latest & &missing;
         targets.latest = missing;
+    }
+
+    pub(crate) fn note_unconfigured(
+        &mut self,
+        system: &str,
+        targets: impl Iterator<Item = String>,
+        now: Now,
+    ) {
+        let known = self.unconfigured.entry(system.to_owned()).or_default();
+        let earlier = std::mem::take(known);
+        for target in targets {
+            let since = earlier.get(&target).copied().unwrap_or(now);
+            known.insert(target, since);
+        }
     }
 
     pub(crate) fn target_nids_changed(&mut self) {

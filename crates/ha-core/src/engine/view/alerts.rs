@@ -529,7 +529,7 @@ impl View<'_> {
         alerts
     }
 
-    /// Returns an alert for each mounted target that the configuration has lost, as with a renamed file in `ha.d`.
+    /// Returns alerts for the targets that the configuration lacks, as with a renamed file in `ha.d`.
     fn unconfigured_target_alerts(&self) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
         for (id, definition) in
@@ -570,6 +570,12 @@ impl View<'_> {
             );
             let since = self.leadership.started_at_wall();
             alerts.push(DetailedAlert::new(AlertKind::TargetNotInService, first.as_str(), text, since));
+        }
+
+        if self.may_act() {
+            for system in self.config.file_systems.keys() {
+                alerts.extend(self.omitted_target_alert(system, &alerts));
+            }
         }
         alerts
     }
