@@ -78,6 +78,26 @@ fn a_reference_from_a_backup_never_brings_back_the_old_version() {
     }
 }
 
+/// rsync backs up an xattr as empty if a mover removes it during the backup.
+#[test]
+fn empty_xattrs_from_a_backup_prevent_neither_an_archive_nor_a_restore() {
+    if !is_root() {
+        return;
+    }
+    let bed = Testbed::start("native-empty-xattrs");
+    let _daemon = Daemon::start(&bed, &Settings::new());
+    let _mover = native(&bed, "a").start(&bed);
+    let backup = ["copy.1", "stamp"].map(|name| (format!("trusted.coordinatool.{name}"), Vec::new())).into();
+
+    let file = FileSet::create(&bed, 0..1);
+    replace_xattrs(&file.path(0), &backup);
+    archive(&file);
+    file.release();
+
+    replace_xattrs(&file.path(0), &backup);
+    assert_eq!(bed.lustre().read(&file.path(0)).finish_text().unwrap(), "foo.0\n");
+}
+
 #[test]
 fn a_deleted_file_system_id_is_restored_from_the_archive() {
     if !is_root() {
