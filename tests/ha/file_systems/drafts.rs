@@ -284,3 +284,20 @@ fn a_target_that_only_the_mgs_knows_raises_an_alert_until_it_is_retired() {
     cluster
         .wait("the alert clears", |status| !status.has_alert("home-OST0001", AlertKind::TargetNotInService));
 }
+
+#[test]
+fn a_mounted_file_system_that_is_not_configured_raises_an_alert_until_it_is_imported() {
+    let (cluster, _) = imported_pair();
+    let device = cluster.add_disk(1, &["h0", "h1"]).path;
+    cluster
+        .site()
+        .run("h1", &format!("mkfs.lustre --mdt --mgsnode=10.0.0.1@tcp --fsname=b --index=0 {device}"));
+    cluster.site().make_directory("h1", "/mnt/b");
+    cluster.site().run("h1", &format!("mount -t lustre {device} /mnt/b"));
+
+    cluster.run_client("reload -y");
+    crate::problems::wait_alert(&cluster, "b-MDT0000", AlertKind::TargetNotInService);
+
+    assert_output(&cluster, "fs import b --config -y", 0, &[]);
+    cluster.wait("the alert clears", |status| !status.has_alert("b-MDT0000", AlertKind::TargetNotInService));
+}

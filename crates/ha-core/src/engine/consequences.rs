@@ -23,7 +23,9 @@ impl View<'_> {
         }
 
         for name in self.dropped_targets().filter(|name| !new.resources.contains_key(name)) {
-            consequences.push(format!("{name} has left the configuration earlier; its alert will end"));
+            consequences.push(format!(
+                "{name} has left the configuration earlier; its alert will end unless the target still exists"
+            ));
         }
 
         let scratch = self.scratch_engine_with(now, new);

@@ -60,6 +60,7 @@ mod steps;
 mod stops;
 mod succession;
 mod timers;
+mod unknown_mounts;
 mod view;
 
 #[cfg(test)]

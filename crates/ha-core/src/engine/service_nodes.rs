@@ -116,6 +116,11 @@ impl Engine {
         for host in self.config.hosts.keys() {
             let query = Query::Lctl(vec!["list_nids".to_owned()]);
             queries.push((NidSource::Host(host.clone()), host.clone(), query));
+            queries.push((
+                NidSource::Mounts(host.clone()),
+                host.clone(),
+                Query::Survey { signatures: false },
+            ));
         }
 
         for (name, system) in &self.config.file_systems {
@@ -143,6 +148,7 @@ impl Engine {
     pub(super) fn service_nodes_answered(&mut self, now: Now, source: NidSource, answer: &str) {
         match source {
             NidSource::Host(host) => self.host_nids_read(now, host, answer),
+            NidSource::Mounts(host) => self.mounts_read(now, &host, answer),
             NidSource::ClientLog(system) => self.client_log_read(now, &system, answer),
             NidSource::MountOptions(system) => self.mount_options_read(now, &system, answer),
         }

@@ -6,7 +6,7 @@ use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::ids::{GroupId, HostId};
 use coordinatool_ha_model::config::Config;
 
-/// A source from which NIDs are read.
+/// A source from which NIDs or existing targets are read.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum NidSource {
     /// `lctl list_nids` on a host.
@@ -16,6 +16,16 @@ pub(crate) enum NidSource {
     /// The MGS NIDs in the mount options of this file system's MDT0000. They are needed because no
     /// configuration log lists the NIDs of a separate MGT.
     MountOptions(String),
+    /// The mounted targets of a host.
+    Mounts(HostId),
+}
+
+/// The first target that was seen mounted, of a file system that is not configured.
+#[derive(Debug)]
+pub(crate) struct UnknownMount {
+    pub target: String,
+    pub host: HostId,
+    pub since: Now,
 }
 
 /// For each group, the hosts on which the group must not start. Each host maps to a target that clients could
@@ -43,6 +53,8 @@ pub(crate) struct Nids {
     unregistered: BTreeMap<String, UnregisteredTargets>,
     /// By file system: the active targets in the client log that `ha.d` lacks, and when each was first seen.
     unconfigured: BTreeMap<String, BTreeMap<String, Now>>,
+    /// By file system. An entry stays until the next reload, because the alert matters most after a server's crash.
+    unknown_mounts: BTreeMap<String, UnknownMount>,
 }
 
 /// Read-only accessors.
@@ -67,6 +79,10 @@ impl Nids {
         self.unconfigured.get(system).into_iter().flatten()
     }
 
+    pub(crate) fn unknown_mounts(&self) -> &BTreeMap<String, UnknownMount> {
+        &self.unknown_mounts
+    }
+
     /// A target of the group that clients would not find on the host.
     pub(crate) fn unreachable_target(&self, group: &GroupId, host: &HostId) -> Option<&String> {
         self.excluded.get(group)?.get(host)
@@ -82,6 +98,7 @@ impl Nids {
         self.unconfigured.retain(|system, _| {
             config.settings.check_service_nodes && config.file_systems.contains_key(system)
         });
+        self.unknown_mounts.clear();
         self.queried.clear();
     }
 
@@ -128,6 +145,10 @@ impl Nids {
             let since = earlier.get(&target).copied().unwrap_or(now);
             known.insert(target, since);
         }
+    }
+
+    pub(crate) fn note_unknown_mount(&mut self, system: &str, mount: UnknownMount) {
+        self.unknown_mounts.entry(system.to_owned()).or_insert(mount);
     }
 
     pub(crate) fn target_nids_changed(&mut self) {

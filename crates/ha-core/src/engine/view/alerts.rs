@@ -529,57 +529,6 @@ impl View<'_> {
         alerts
     }
 
-    /// Returns alerts for the targets that the configuration lacks, as with a renamed file in `ha.d`.
-    fn unconfigured_target_alerts(&self) -> Vec<DetailedAlert> {
-        let mut alerts = Vec::new();
-        for (id, definition) in
-            self.resources.iter().filter(|(_, one)| !one.is_configured && storage::is_target(&one.spec))
-        {
-            let Some((host, observed)) =
-                definition.candidates.iter().find(|(_, observed)| observed.is_running())
-            else {
-                continue;
-            };
-
-            // After a reload with another name for the same disk, both definitions find the mount.
-            let name = &definition.spec.id;
-            let is_configured = self.resources.running_on(name) == Some(host)
-                || self.resources.same_resource(*id).any(|(_, other)| other.is_configured);
-            if self.may_act() && !is_configured {
-                let text = format!(
-                    "{name} is mounted on {host}, but is no longer configured, and will not be restarted or failed over"
-                );
-                alerts.push(DetailedAlert::new(
-                    AlertKind::TargetNotInService,
-                    name.as_str(),
-                    text,
-                    observed.since.0,
-                ));
-            }
-        }
-
-        let is_reported = |name: &str| alerts.iter().any(|alert| alert.object == name);
-        let unmounted: Vec<_> = self.dropped_targets().filter(|name| !is_reported(name.as_str())).collect();
-        if let Some(first) = unmounted.first()
-            && self.may_act()
-        {
-            let text = format!(
-                "the configuration has lost {} of the earlier targets, such as {first}, so they are not started; put \
-                 them back, or confirm the change with `ctool ha reload`",
-                unmounted.len()
-            );
-            let since = self.leadership.started_at_wall();
-            alerts.push(DetailedAlert::new(AlertKind::TargetNotInService, first.as_str(), text, since));
-        }
-
-        if self.may_act() {
-            for system in self.config.file_systems.keys() {
-                alerts.extend(self.omitted_target_alert(system, &alerts));
-            }
-        }
-        alerts
-    }
-
     /// Returns alerts for the targets that were found mounted from another disk than the configured one. They keep
     /// running, because the configuration may be outdated.
     fn wrong_disk_alerts(&self) -> Vec<DetailedAlert> {

@@ -27,6 +27,7 @@ pub(crate) mod proofs;
 mod service_nodes;
 pub(crate) mod shared;
 mod status;
+mod unconfigured_targets;
 
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::state::State;

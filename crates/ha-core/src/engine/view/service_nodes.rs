@@ -33,29 +33,6 @@ impl View<'_> {
         alerts
     }
 
-    /// Returns a warning if the MGS lists targets that the configuration lacks. The manager's state may never have had
-    /// them, for example if it comes from an old backup. Skips the targets of the alerts in `reported`.
-    pub(super) fn omitted_target_alert(
-        &self,
-        system: &str,
-        reported: &[DetailedAlert],
-    ) -> Option<DetailedAlert> {
-        let is_covered = |target: &str| {
-            self.config.resources.contains_key(target) || reported.iter().any(|alert| alert.object == target)
-        };
-        let omitted: Vec<_> =
-            self.nids.unconfigured(system).filter(|(target, _)| !is_covered(target)).collect();
-        let (first, since) = omitted.first()?;
-
-        let names: Vec<_> = omitted.iter().map(|(target, _)| target.as_str()).collect();
-        let text = format!(
-            "the MGS lists targets that ha.d lacks, so they are not started or failed over: {}; add them and reload, \
-             or deactivate a retired OST with `lctl conf_param TARGET.osc.active=0`",
-            abbreviated(&names)
-        );
-        Some(DetailedAlert::new(AlertKind::TargetNotInService, first.as_str(), text, since.wall.0))
-    }
-
     /// Returns a critical alert for each running target that the MGS does not list. A writeconf of an MDT erases the
     /// registrations of all targets (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`).
     fn unregistered_target_alerts(&self, system: &FileSystem) -> Vec<DetailedAlert> {
@@ -143,7 +120,7 @@ fn describe_unreachable(target: &str, host: &HostId, nodes: &ServiceNodes) -> St
     )
 }
 
-fn abbreviated(targets: &[&str]) -> String {
+pub(super) fn abbreviated(targets: &[&str]) -> String {
     let mut names = targets[..targets.len().min(MAX_LISTED)].join(", ");
     if targets.len() > MAX_LISTED {
         names.push_str(&format!(" and {} more", targets.len() - MAX_LISTED));
