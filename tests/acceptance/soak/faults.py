@@ -237,6 +237,11 @@ class Faults:
                     self.boot_id(host)
                     self.hosts.run_site_command("upgrade", host)
                     upgraded.add(host)
+
+                # The manual upgrades running services. After a power cut, the engine cannot start before the
+                # end of Lustre's recovery. The units of daemons and movers are bound to the mount instead.
+                if units == "coordinatool-policy":
+                    self.hosts.run_on_any([host], f"systemctl is-active {units}", Check.HEALTH)
                 self.hosts.run(host, f"systemctl try-restart {units}", Check.HEALTH)
 
     def copy_back(self, fault: Fault) -> None:
