@@ -264,8 +264,8 @@ fn a_target_whose_disk_has_another_serial_keeps_running_but_does_not_move() {
     assert_eq!(cluster.site().mounted()["home-OST0000"], "h0");
 }
 
-#[test]
-fn a_target_that_only_the_mgs_knows_raises_an_alert_until_it_is_retired() {
+/// Returns a cluster whose configuration lacks home-OST0001, which is mounted on /mnt/new of h0.
+fn with_unconfigured_ost() -> Cluster {
     let (cluster, _) = imported_pair();
     let device = cluster.add_disk(1, &["h0", "h1"]).path;
     cluster
@@ -273,6 +273,44 @@ fn a_target_that_only_the_mgs_knows_raises_an_alert_until_it_is_retired() {
         .run("h0", &format!("mkfs.lustre --ost --mgsnode=10.0.0.1@tcp --fsname=home --index=1 {device}"));
     cluster.site().make_directory("h0", "/mnt/new");
     cluster.site().run("h0", &format!("mount -t lustre {device} /mnt/new"));
+    cluster
+}
+
+#[test]
+fn a_writeconf_does_not_end_the_alert_for_an_unconfigured_target() {
+    let mut cluster = with_unconfigured_ost();
+    cluster.site().run("h0", "umount /mnt/new");
+    cluster.run_client("reload -y");
+    crate::problems::wait_alert(&cluster, "home-OST0001", AlertKind::TargetNotInService);
+
+    assert_output(&cluster, "fs nids home --writeconf -y", 0, &["clients will lose home-OST0001"]);
+    cluster.wait("the manager has stored the loss", |_| {
+        let mut files = fs::read_dir(cluster.manager_state("manager")).unwrap();
+        files.any(|file| {
+            fs::read_to_string(file.unwrap().path()).is_ok_and(|text| text.contains("dropped-target"))
+        })
+    });
+    cluster.kill_manager();
+    cluster.start_manager();
+    crate::problems::wait_alert(&cluster, "home-OST0001", AlertKind::TargetNotInService);
+
+    cluster.run_client("reload -y");
+    cluster
+        .wait("the alert clears", |status| !status.has_alert("home-OST0001", AlertKind::TargetNotInService));
+}
+
+#[test]
+fn a_mounted_target_that_neither_the_mgs_nor_the_configuration_has_raises_an_alert() {
+    let cluster = with_unconfigured_ost();
+    assert_output(&cluster, "fs nids home --writeconf -y", 0, &[]);
+
+    cluster.run_client("reload -y");
+    crate::problems::wait_alert(&cluster, "home-OST0001", AlertKind::TargetNotInService);
+}
+
+#[test]
+fn a_target_that_only_the_mgs_knows_raises_an_alert_until_it_is_retired() {
+    let cluster = with_unconfigured_ost();
     cluster.site().run("h0", "umount /mnt/new");
 
     // A reload makes the manager read the MGS's log at once.

@@ -1,8 +1,9 @@
-//! Finds mounted targets of file systems that the configuration lacks, as after the restore of an old backup. The
+//! Finds mounted targets that the configuration lacks, as after the restore of an old backup. The
 //! manager would fence their server, and start them nowhere.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::file_system::device::DetailedSurvey;
 use coordinatool_ha_model::file_system::names::parse_target;
 use coordinatool_ha_model::protocol::ResourceSpec;
@@ -10,6 +11,12 @@ use coordinatool_ha_model::storage;
 
 use super::machine::Engine;
 use super::parts::service_nodes::UnknownMount;
+
+/// Returns whether a target of `ha.d` has this name, or a resource is named after it.
+pub(super) fn has_target(config: &Config, name: &str) -> bool {
+    let mut targets = config.file_systems.values().flat_map(|system| &system.targets);
+    config.resources.contains_key(name) || targets.any(|target| target.name == name)
+}
 
 impl Engine {
     pub(super) fn mounts_read(&mut self, now: Now, host: &HostId, answer: &str) {
@@ -19,9 +26,7 @@ impl Engine {
 
         for target in survey.targets {
             let Some((Some(system), ..)) = parse_target(&target.label) else { continue };
-            if self.config.file_systems.contains_key(system)
-                || self.may_be_in_ha_yaml(host, &target.mountpoint)
-            {
+            if has_target(&self.config, &target.label) || self.may_be_in_ha_yaml(host, &target.mountpoint) {
                 continue;
             }
 

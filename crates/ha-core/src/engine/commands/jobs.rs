@@ -20,6 +20,7 @@ use coordinatool_ha_model::state::{JobRecord, Record};
 
 use super::{CommandPlan, FollowUp};
 use crate::engine::machine::Engine;
+use crate::engine::unknown_mounts::has_target;
 use crate::engine::view::View;
 use crate::engine::view::management::{conflict, not_found};
 
@@ -37,7 +38,16 @@ impl View<'_> {
             self.plan_reload(now, config.clone())?;
         }
 
-        let consequences = planned.jobs.iter().map(describe_job).chain(planned.notes).collect();
+        let mut consequences: Vec<_> = planned.jobs.iter().map(describe_job).chain(planned.notes).collect();
+        if let JobOrder::Nids { file_system, writeconf: true } = &order {
+            for (target, _) in self.nids.unconfigured(file_system) {
+                if !has_target(config.as_deref().unwrap_or(self.config), target) {
+                    consequences
+                        .push(format!("clients will lose {target} and its files; add it to ha.d first"));
+                }
+            }
+        }
+
         let secrets = if let JobOrder::Plugin { secrets, .. } = order { secrets } else { Secrets::new() };
         Ok(CommandPlan {
             what: planned.what,

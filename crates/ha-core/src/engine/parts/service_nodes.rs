@@ -20,7 +20,7 @@ pub(crate) enum NidSource {
     Mounts(HostId),
 }
 
-/// The first target that was seen mounted, of a file system that is not configured.
+/// The first target of a file system that was seen mounted without being configured.
 #[derive(Debug)]
 pub(crate) struct UnknownMount {
     pub target: String,

@@ -15,6 +15,7 @@ use coordinatool_ha_model::state::State;
 
 use super::harness::Harness;
 use crate::engine::LostState;
+use crate::engine::unknown_mounts::has_target;
 
 const MDT: &str = "fs-MDT0000";
 const MINUTE: Duration = Duration::from_secs(60);
@@ -155,4 +156,12 @@ fn a_mounted_target_that_is_not_in_service_does_not_prevent_a_fencing() {
 
     harness.host("h0").silent = true;
     harness.until("the MDT has failed over", |harness| harness.is_on(MDT, "h1"));
+}
+
+#[test]
+fn a_target_is_configured_also_if_its_resource_has_another_name() {
+    let hosts = "hosts:\n- {hostname: h0, resources: {meta: {kind: lustre/Lustre, parameters: {target: /dev/m, mountpoint: /m}}}}";
+    let text = "name: fs\ntargets: [{name: MDT0000, mgs: true, resource: meta}]".to_owned();
+    let config = load_with(hosts, "ha.yaml", &[File { name: "fs.yaml".to_owned(), text }]).unwrap().config;
+    assert!(has_target(&config, MDT) && !has_target(&config, "fs-OST0000"));
 }

@@ -16,7 +16,7 @@ const EARLIER_STOP: &str = "earlier-stop";
 pub(crate) enum Mark {
     /// The resource has stopped running on a host during the maintenance of that host.
     Unmounted { host: HostId, resource: ResourceId },
-    /// A manager has started with a configuration that lacks this target, and nobody has confirmed the change.
+    /// The configuration lacked this target at a manager's start or at a writeconf, and nobody has confirmed that.
     DroppedTarget(ResourceId),
     /// The resource was stopped before its name left the configuration, and no probe has found it since its return.
     EarlierStop(ResourceId),

@@ -7,6 +7,7 @@ use coordinatool_ha_model::storage;
 use super::View;
 use super::service_nodes::abbreviated;
 use crate::engine::parts::service_nodes::UnknownMount;
+use crate::engine::unknown_mounts::has_target;
 
 impl View<'_> {
     /// Several sources can show the same target, so each skips those that are already reported.
@@ -22,7 +23,7 @@ impl View<'_> {
         }
         for (system, mount) in self.nids.unknown_mounts() {
             if !is_reported(&mount.target, &alerts) {
-                alerts.push(unknown_file_system_alert(system, mount));
+                alerts.push(unknown_mount_alert(system, mount));
             }
         }
         alerts
@@ -76,8 +77,7 @@ impl View<'_> {
     /// Returns a warning if the MGS lists targets that the configuration lacks. The manager's state may never have had
     /// them, for example if it comes from an old backup.
     fn omitted_target_alert(&self, system: &str, reported: &[DetailedAlert]) -> Option<DetailedAlert> {
-        let is_covered =
-            |target: &str| self.config.resources.contains_key(target) || is_reported(target, reported);
+        let is_covered = |target: &str| has_target(self.config, target) || is_reported(target, reported);
         let omitted: Vec<_> =
             self.nids.unconfigured(system).filter(|(target, _)| !is_covered(target)).collect();
         let (first, since) = omitted.first()?;
@@ -92,10 +92,10 @@ impl View<'_> {
     }
 }
 
-fn unknown_file_system_alert(system: &str, mount: &UnknownMount) -> DetailedAlert {
+fn unknown_mount_alert(system: &str, mount: &UnknownMount) -> DetailedAlert {
     let text = format!(
-        "the target was found mounted on {}, but ha.d lacks its file system, which is therefore not started or failed \
-         over; run `ctool fs import {system}` while all its targets are mounted, or unmount them and reload",
+        "the target was found mounted on {}, but ha.d lacks it, so it is not started or failed over; add or \
+         unmount it and reload, or add a whole file system with `ctool fs import {system}`",
         mount.host
     );
     DetailedAlert::new(AlertKind::TargetNotInService, &mount.target, text, mount.since.wall.0)
