@@ -6,6 +6,9 @@
 //! highest number is current. A mover reads the numbers, checks that the file has not changed, and then
 //! creates the next number. If that attribute exists, the mover starts again. So a higher number always
 //! describes a later state of the file.
+//!
+//! The previous reference is emptied, and removed only with the next change. `rsync -X` reads each value of more than 32
+//! bytes twice, possibly hours apart, and fails if it has vanished (`send_xattr_request` in rsync's `xattrs.c`).
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -42,6 +45,11 @@ pub trait Xattrs {
 
     /// Succeeds if the file does not have the attribute.
     fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// Discards the value, and keeps the name if possible. Does nothing if the file does not have the attribute.
+    fn clear(&self, name: &str) -> io::Result<()> {
+        self.remove(name)
+    }
 }
 
 /// The references that a file had at one moment.
@@ -83,19 +91,17 @@ impl References {
             let numbers = numbers_in(&file.names().map_err(failed)?);
 
             for number in numbers.iter().rev() {
-                let Some(value) = file.get(&xattr_name(*number)).map_err(failed)? else {
-                    // Another mover has just replaced this reference, so list the references again. If the
-                    // new list is the same, the attribute is unreadable, and a further try would loop
-                    // forever.
-                    if previous_numbers.as_ref() == Some(&numbers) {
-                        return Err(failed(Errno::NODATA.into()));
-                    }
+                let value = file.get(&xattr_name(*number)).map_err(failed)?;
+
+                // Another mover may just have replaced this reference, so list the references again.
+                if value.as_ref().is_none_or(Vec::is_empty) && previous_numbers.as_ref() != Some(&numbers) {
                     previous_numbers = Some(numbers);
                     continue 'list;
-                };
+                }
 
-                // If a mover replaces a reference while `rsync -X` runs, the backup gets the old name with an empty
-                // value (`send_xattr_request` in rsync's `xattrs.c`). A copy-back then puts that on the file.
+                // The list has not changed. So a missing value is unreadable, and an empty one came from a backup or
+                // from another file.
+                let value = value.ok_or_else(|| failed(Errno::NODATA.into()))?;
                 if value.is_empty() {
                     continue;
                 }
@@ -140,11 +146,18 @@ impl References {
             Err(error) => return Err(Error::lustre("store the file's reference", error)),
         }
 
-        // The references with lower numbers are now obsolete, and only waste space.
-        if let Err(error) = self.remove(file) {
+        if let Err(error) = self.discard_obsolete(file) {
             tracing::warn!("{fid} keeps an obsolete reference: {error}");
         }
         Ok(Replacement::Done)
+    }
+
+    fn discard_obsolete(&self, file: &(impl Xattrs + ?Sized)) -> io::Result<()> {
+        let Some((previous, older)) = self.numbers.split_last() else { return Ok(()) };
+        for number in older {
+            file.remove(&xattr_name(*number))?;
+        }
+        file.clear(&xattr_name(*previous))
     }
 
     /// Like `replace`, but handles `NotPermitted`. In that case, this fails if the file's current reference
@@ -269,6 +282,10 @@ impl<T: Xattrs + ?Sized> Xattrs for &T {
     fn remove(&self, name: &str) -> io::Result<()> {
         T::remove(self, name)
     }
+
+    fn clear(&self, name: &str) -> io::Result<()> {
+        T::clear(self, name)
+    }
 }
 
 impl Xattrs for File {
@@ -286,6 +303,10 @@ impl Xattrs for File {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         unless_missing(rustix::fs::fremovexattr(self, name))
+    }
+
+    fn clear(&self, name: &str) -> io::Result<()> {
+        unless_missing(rustix::fs::fsetxattr(self, name, b"", XattrFlags::REPLACE))
     }
 }
 
@@ -306,6 +327,10 @@ impl Xattrs for Path {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         unless_missing(rustix::fs::lremovexattr(self, name))
+    }
+
+    fn clear(&self, name: &str) -> io::Result<()> {
+        unless_missing(rustix::fs::lsetxattr(self, name, b"", XattrFlags::REPLACE))
     }
 }
 

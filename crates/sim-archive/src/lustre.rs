@@ -231,6 +231,13 @@ impl Xattrs for FileHandle {
         let name = name.to_owned();
         self.change("remove an xattr", move |file| drop(file.xattrs.remove(&name)))
     }
+
+    fn clear(&self, name: &str) -> io::Result<()> {
+        let name = name.to_owned();
+        self.change("clear an xattr", move |file| {
+            file.xattrs.entry(name).and_modify(Vec::clear);
+        })
+    }
 }
 
 impl FileSystem for Site {

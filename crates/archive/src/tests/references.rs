@@ -1,6 +1,6 @@
 //! The reference on a Lustre file, and the restores that it decides.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
@@ -34,6 +34,47 @@ impl Xattrs for Attributes {
     }
 }
 
+/// Attributes that keep cleared names, as a real file does.
+#[derive(Default)]
+struct SharedFile {
+    attributes: Attributes,
+    /// Another mover stores this reference just after the next listing.
+    concurrent_archive: Cell<Option<Version>>,
+}
+
+impl SharedFile {
+    fn refer_to(&self, version: Version) {
+        assert_eq!(reference::store_and_refer(self, FID, |_| Ok(version)), Ok(version));
+    }
+}
+
+impl Xattrs for SharedFile {
+    fn names(&self) -> io::Result<Vec<OsString>> {
+        let names = self.attributes.names();
+        if let Some(version) = self.concurrent_archive.take() {
+            self.refer_to(version);
+        }
+        names
+    }
+
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        self.attributes.get(name)
+    }
+
+    fn create(&self, name: &str, value: &[u8]) -> io::Result<()> {
+        self.attributes.create(name, value)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.attributes.remove(name)
+    }
+
+    fn clear(&self, name: &str) -> io::Result<()> {
+        self.attributes.0.borrow_mut().entry(name.to_owned()).and_modify(Vec::clear);
+        Ok(())
+    }
+}
+
 fn version(number: u64) -> Version {
     Version { generation: Generation(number), size: 3, checksum: Checksum(number), mtime: MTIME }
 }
@@ -52,6 +93,24 @@ fn a_late_reference_never_becomes_current() {
         let _ = stalled.replace(&file, FID, version(100)).unwrap();
         assert_eq!(read().current(), Some(version(later_archives)));
     }
+}
+
+#[test]
+fn the_previous_reference_stays_readable_for_a_running_backup() {
+    let file = SharedFile::default();
+    for number in 1..=3 {
+        file.refer_to(version(number));
+    }
+    assert_eq!(file.names().unwrap(), ["trusted.coordinatool.copy.2", "trusted.coordinatool.copy.3"]);
+    assert_eq!(file.get("trusted.coordinatool.copy.2").unwrap(), Some(Vec::new()));
+}
+
+#[test]
+fn a_reference_that_is_replaced_while_it_is_read_does_not_count_as_missing() {
+    let file = SharedFile::default();
+    file.refer_to(version(1));
+    file.concurrent_archive.set(Some(version(2)));
+    assert_eq!(References::read(&file, FID).unwrap().current(), Some(version(2)));
 }
 
 #[test]
