@@ -20,7 +20,7 @@ use crate::pools;
 use crate::root::Root;
 use crate::runner::environment;
 
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Twice the default interval between two updates of an MMP block.
 const MAX_UPDATE_INTERVAL_SECONDS: u32 = 10;
@@ -42,7 +42,7 @@ impl DiskBeforeStart {
         };
         let Disk::Device(device) = &disk else { return Ok(Some(Self { disk, block: None })) };
 
-        let superblock = dumpe2fs(root, device).await.unwrap_or_default();
+        let superblock = dumpe2fs(root, device, READ_TIMEOUT).await.unwrap_or_default();
         if let Some(label) = ldiskfs::label(&superblock) {
             check_label(&operation.resource, device, label)?;
         }
@@ -116,30 +116,30 @@ pub(crate) async fn report(root: &Root, disks: Vec<Disk>) -> ProtectionReport {
 
 async fn protection(root: &Root, disk: &Disk) -> Option<Protection> {
     match disk {
-        Disk::Device(device) => ldiskfs::protection(&dumpe2fs(root, device).await?),
+        Disk::Device(device) => ldiskfs::protection(&dumpe2fs(root, device, READ_TIMEOUT).await?),
         Disk::Pool(pool) => {
             let arguments = ["get", "-H", "-o", "value", "multihost", pool];
-            zfs::protection(&output(root, "zpool", &arguments.map(OsStr::new)).await?)
+            zfs::protection(&output(root, "zpool", &arguments.map(OsStr::new), READ_TIMEOUT).await?)
         }
     }
 }
 
 async fn mmp_block(root: &Root, device: &str) -> Option<MmpBlock> {
-    MmpBlock::parse(&dumpe2fs(root, device).await?)
+    MmpBlock::parse(&dumpe2fs(root, device, READ_TIMEOUT).await?)
 }
 
 /// `dumpe2fs` opens the device read-only, and bypasses the page cache for the MMP block (`ext2fs_mmp_read`).
-pub(crate) async fn dumpe2fs(root: &Root, device: &str) -> Option<String> {
-    output(root, "dumpe2fs", &[OsStr::new("-h"), path_of(device).as_os_str()]).await
+pub(crate) async fn dumpe2fs(root: &Root, device: &str, timeout: Duration) -> Option<String> {
+    output(root, "dumpe2fs", &[OsStr::new("-h"), path_of(device).as_os_str()], timeout).await
 }
 
 /// Returns the standard output of a program, or `None` if it is not installed or hangs. The exit code is
 /// ignored, because `dumpe2fs` also fails after complete output if a checksum of a mounted file system is
 /// outdated.
-async fn output(root: &Root, name: &str, arguments: &[&OsStr]) -> Option<String> {
+async fn output(root: &Root, name: &str, arguments: &[&OsStr], timeout: Duration) -> Option<String> {
     let mut command = program::command(root.program(name).ok()?);
     command.args(arguments).env_clear().envs(environment());
-    program::output(&mut command, READ_TIMEOUT).await.ok()
+    program::output(&mut command, timeout).await.ok()
 }
 
 #[cfg(test)]

@@ -393,14 +393,28 @@ fn the_disk_of_another_target_is_not_mounted() {
     }
 }
 
+fn make_ext4(image: &Path, label: &str) {
+    let mut mkfs = Command::new("/sbin/mkfs.ext4");
+    assert!(mkfs.args(["-qF", "-L", label]).arg(image).arg("4M").status().unwrap().success());
+}
+
+/// Probes the target on /dev/sdb, whose resource agent reports it as stopped.
+fn probe_unmounted(server: &mut Server, name: &str) -> Outcome {
+    let directory = format!("/mnt/{name}");
+    let parameters =
+        [("device", "/dev/sdb"), ("directory", &directory), ("fstype", "lustre"), ("say", "exit 7")];
+    let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let order = server.manager.order_of("test/Script", name, Action::Probe, parameters, None);
+    server.manager.finished(order).outcome
+}
+
 #[test]
 fn a_target_is_not_stopped_while_a_copy_of_its_disk_is_mounted() {
     let mut server = Server::start("copied-disk");
     let root = server.root.path().to_owned();
     write_program(&root.join("bin/dumpe2fs"), &format!("#!/bin/sh\nexec /sbin/dumpe2fs -h {root:?}$2\n"));
     for disk in ["dev/sdb", "dev/other"] {
-        let mut mkfs = Command::new("/sbin/mkfs.ext4");
-        assert!(mkfs.args(["-qF", "-L", "MGS"]).arg(root.join(disk)).arg("4M").status().unwrap().success());
+        make_ext4(&root.join(disk), "MGS");
     }
     fs::copy(root.join("dev/sdb"), root.join("dev/copy")).unwrap();
 
@@ -409,11 +423,7 @@ fn a_target_is_not_stopped_while_a_copy_of_its_disk_is_mounted() {
             "proc/self/mountinfo",
             &format!("40 28 0:61 / /mnt/mgt ro - lustre {mounted} ro,svname=MGS\n"),
         );
-        let parameters =
-            [("device", "/dev/sdb"), ("directory", "/mnt/mgt"), ("fstype", "lustre"), ("say", "exit 7")];
-        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let order = server.manager.order_of("test/Script", "mgt", Action::Probe, parameters, None);
-        assert_eq!(server.manager.finished(order).outcome, Outcome::Exited(expected), "{mounted}");
+        assert_eq!(probe_unmounted(&mut server, "mgt"), Outcome::Exited(expected), "{mounted}");
     }
 }
 
@@ -423,15 +433,7 @@ fn a_copy_is_found_on_any_mount_point_without_reading_the_disk_in_each_probe() {
     let root = server.root.path().to_owned();
     let script = format!("#!/bin/sh\necho >> {root:?}/reads\nexec /sbin/dumpe2fs -h {root:?}$2\n");
     write_program(&root.join("bin/dumpe2fs"), &script);
-    let mut mkfs = Command::new("/sbin/mkfs.ext4");
-    assert!(
-        mkfs.args(["-qF", "-L", "fs-OST0000"])
-            .arg(root.join("dev/sdb"))
-            .arg("4M")
-            .status()
-            .unwrap()
-            .success()
-    );
+    make_ext4(&root.join("dev/sdb"), "fs-OST0000");
 
     for (label, expected, reads) in
         [("fs-OST0001", 7, 1), ("fs-OST0001", 7, 1), ("fs-OST0000", 1, 2), ("fs-OST0000", 1, 3)]
@@ -440,14 +442,29 @@ fn a_copy_is_found_on_any_mount_point_without_reading_the_disk_in_each_probe() {
             "proc/self/mountinfo",
             &format!("40 28 0:61 / /mnt/tmp ro - lustre /dev/sdc ro,svname={label}\n"),
         );
-        let parameters =
-            [("device", "/dev/sdb"), ("directory", "/mnt/ost"), ("fstype", "lustre"), ("say", "exit 7")];
-        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let order = server.manager.order_of("test/Script", "ost", Action::Probe, parameters, None);
-
-        assert_eq!(server.manager.finished(order).outcome, Outcome::Exited(expected), "{label}");
+        assert_eq!(probe_unmounted(&mut server, "ost"), Outcome::Exited(expected), "{label}");
         assert_eq!(fs::read(root.join("reads")).unwrap().len(), reads, "{label}");
     }
+}
+
+#[test]
+fn a_later_probe_continues_the_read_of_a_hung_disk() {
+    let mut server = Server::start("copy-of-hung-disk");
+    let root = server.root.path().to_owned();
+    let script = format!(
+        "#!/bin/sh\necho >> {root:?}/reads\nwhile [ -e {root:?}/hung ]; do sleep 0.1; done\n\
+         exec /sbin/dumpe2fs -h {root:?}$2\n"
+    );
+    write_program(&root.join("bin/dumpe2fs"), &script);
+    make_ext4(&root.join("dev/sdb"), "fs-OST0000");
+    server.write("proc/self/mountinfo", "40 28 0:61 / /mnt/tmp ro - lustre /dev/sdc ro,svname=fs-OST0000\n");
+
+    server.write("hung", "");
+    assert_eq!(probe_unmounted(&mut server, "ost"), Outcome::Exited(7));
+
+    fs::remove_file(root.join("hung")).unwrap();
+    assert_eq!(probe_unmounted(&mut server, "ost"), Outcome::Exited(1));
+    assert_eq!(fs::read(root.join("reads")).unwrap().len(), 1);
 }
 
 /// A loop device, detached on drop.

@@ -104,26 +104,17 @@ pub(crate) fn check_mountpoint_is_free(
     point: &str,
     device: &str,
 ) -> Result<(), MountpointError> {
-    match find_occupant(root, &root.mountinfo()?, point, device) {
-        Some(other) => Err(MountpointError::Occupied { mountpoint: point.to_owned(), device: other.source }),
-        None => Ok(()),
-    }
-}
+    let mounts = root.mountinfo()?;
+    let Some(found) = find_target_on(root, &mounts, point) else { return Ok(()) };
 
-/// Returns the target that is mounted from another device on the mount point of the resource's target.
-pub(super) fn occupant_of(root: &Root, resource: &ResourceSpec) -> Option<Mount> {
-    let (point, device) = (mountpoint_of_target(resource)?, storage::device(resource)?);
-    find_occupant(root, &root.mountinfo().ok()?, point, device)
+    if find_mount(&mounts, device, |path| root.device_number(path)).as_ref() == Some(&found) {
+        return Ok(());
+    }
+    Err(MountpointError::Occupied { mountpoint: point.to_owned(), device: found.source })
 }
 
 fn mountpoint_of_target(resource: &ResourceSpec) -> Option<&str> {
     if storage::is_target(resource) { storage::mountpoint(resource) } else { None }
-}
-
-fn find_occupant(root: &Root, mounts: &str, point: &str, device: &str) -> Option<Mount> {
-    let found = find_target_on(root, mounts, point)?;
-    let own = find_mount(mounts, device, |path| root.device_number(path));
-    if own.as_ref() == Some(&found) { None } else { Some(found) }
 }
 
 fn find_target_on(root: &Root, mounts: &str, point: &str) -> Option<Mount> {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use coordinatool_ha_model::protocol::{ProbeFact, ResourceSpec};
 use coordinatool_ha_model::storage;
 
-use super::mount_table::occupant_of;
+use super::mount_table::check_mountpoint_of;
 use super::{device_of_target, in_blocking_thread, is_missing, path_of, wants_mountpoint_made};
-use crate::root::Root;
+use crate::root::{MountpointError, Root};
 use crate::task::devices::serial_at;
 
 /// The kernel asks a virtio disk for its serial at each read, which can hang.
@@ -42,7 +42,8 @@ fn device(root: &Root, resource: &ResourceSpec) -> Option<ProbeFact> {
 fn unusable_mountpoint(root: &Root, resource: &ResourceSpec) -> Option<ProbeFact> {
     let point = storage::mountpoint(resource)?;
     let must_exist = resource.kind == "lustre/Lustre" && !wants_mountpoint_made(resource);
-    if (must_exist && is_missing(root, point)) || occupant_of(root, resource).is_some() {
+    let is_occupied = matches!(check_mountpoint_of(root, resource), Err(MountpointError::Occupied { .. }));
+    if (must_exist && is_missing(root, point)) || is_occupied {
         return Some(ProbeFact::NoMountpoint);
     }
     None
