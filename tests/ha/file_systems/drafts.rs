@@ -202,18 +202,21 @@ fn an_import_that_omits_a_service_node_raises_an_alert() {
     crate::problems::wait_alert(&cluster, "h0", AlertKind::NoFailoverHost);
 }
 
+/// Formats a new disk that h0 and h1 share, and mounts it by hand. Returns the device.
+fn format_and_mount(cluster: &Cluster, host: &str, options: &str, point: &str) -> String {
+    let device = cluster.add_disk(1, &["h0", "h1"]).path;
+    cluster.site().run(host, &format!("mkfs.lustre {options} {device}"));
+    cluster.site().make_directory(host, point);
+    cluster.site().run(host, &format!("mount -t lustre {device} {point}"));
+    device
+}
+
 /// Imports a file system with an MDT and an OST, which run on h0 and can fail over to h1. Also returns the MDT's device.
 fn imported_pair() -> (Cluster, String) {
     let mut cluster = Cluster::with_site(Shape::hosts(2));
     let options = "--fsname=home --index=0 --servicenode=10.0.0.1@tcp --servicenode=10.0.0.2@tcp";
-    let targets = [("--mgs --mdt", "/mnt/mdt"), ("--ost --mgsnode=10.0.0.1@tcp", "/mnt/ost")];
-    let [mdt, _] = targets.map(|(role, point)| {
-        let device = cluster.add_disk(1, &["h0", "h1"]).path;
-        cluster.site().run("h0", &format!("mkfs.lustre {role} {options} {device}"));
-        cluster.site().make_directory("h0", point);
-        cluster.site().run("h0", &format!("mount -t lustre {device} {point}"));
-        device
-    });
+    let mdt = format_and_mount(&cluster, "h0", &format!("--mgs --mdt {options}"), "/mnt/mdt");
+    format_and_mount(&cluster, "h0", &format!("--ost --mgsnode=10.0.0.1@tcp {options}"), "/mnt/ost");
 
     start(&mut cluster);
     assert_output(&cluster, "fs import home --config -y", 0, &["hosts: [h0, h1]"]);
@@ -267,13 +270,34 @@ fn a_target_whose_disk_has_another_serial_keeps_running_but_does_not_move() {
 /// Returns a cluster whose configuration lacks home-OST0001, which is mounted on /mnt/new of h0.
 fn with_unconfigured_ost() -> Cluster {
     let (cluster, _) = imported_pair();
-    let device = cluster.add_disk(1, &["h0", "h1"]).path;
+    format_and_mount(&cluster, "h0", "--ost --mgsnode=10.0.0.1@tcp --fsname=home --index=1", "/mnt/new");
     cluster
-        .site()
-        .run("h0", &format!("mkfs.lustre --ost --mgsnode=10.0.0.1@tcp --fsname=home --index=1 {device}"));
-    cluster.site().make_directory("h0", "/mnt/new");
-    cluster.site().run("h0", &format!("mount -t lustre {device} /mnt/new"));
-    cluster
+}
+
+fn wait_for_erased_target(cluster: &Cluster) {
+    cluster.wait("an alert reports the loss", |status| {
+        status
+            .alerts
+            .iter()
+            .any(|alert| alert.text.contains("clients cannot reach the files on home-OST0001"))
+    });
+}
+
+#[test]
+fn a_restarted_manager_remembers_an_unconfigured_target_while_the_mgs_is_stopped() {
+    let mut cluster = with_unconfigured_ost();
+    cluster.site().run("h0", "umount /mnt/new");
+    cluster.run_client("reload -y");
+    crate::problems::wait_alert(&cluster, "home-OST0001", AlertKind::TargetNotInService);
+
+    assert_output(&cluster, "fs stop home -y", 0, &[]);
+    cluster.kill_manager();
+    cluster.start_manager();
+    crate::problems::wait_alert(&cluster, "home-OST0001", AlertKind::TargetNotInService);
+
+    cluster.settle();
+    assert_output(&cluster, "fs nids home --writeconf -y", 0, &["clients will lose home-OST0001"]);
+    wait_for_erased_target(&cluster);
 }
 
 #[test]
@@ -284,12 +308,7 @@ fn a_writeconf_does_not_end_the_alert_for_an_unconfigured_target() {
     crate::problems::wait_alert(&cluster, "home-OST0001", AlertKind::TargetNotInService);
 
     assert_output(&cluster, "fs nids home --writeconf -y", 0, &["clients will lose home-OST0001"]);
-    cluster.wait("the manager has stored the loss", |_| {
-        let mut files = fs::read_dir(cluster.manager_state("manager")).unwrap();
-        files.any(|file| {
-            fs::read_to_string(file.unwrap().path()).is_ok_and(|text| text.contains("dropped-target"))
-        })
-    });
+    wait_for_erased_target(&cluster);
     cluster.kill_manager();
     cluster.start_manager();
     crate::problems::wait_alert(&cluster, "home-OST0001", AlertKind::TargetNotInService);
@@ -326,12 +345,7 @@ fn a_target_that_only_the_mgs_knows_raises_an_alert_until_it_is_retired() {
 #[test]
 fn a_mounted_file_system_that_is_not_configured_raises_an_alert_until_it_is_imported() {
     let (cluster, _) = imported_pair();
-    let device = cluster.add_disk(1, &["h0", "h1"]).path;
-    cluster
-        .site()
-        .run("h1", &format!("mkfs.lustre --mdt --mgsnode=10.0.0.1@tcp --fsname=b --index=0 {device}"));
-    cluster.site().make_directory("h1", "/mnt/b");
-    cluster.site().run("h1", &format!("mount -t lustre {device} /mnt/b"));
+    format_and_mount(&cluster, "h1", "--mdt --mgsnode=10.0.0.1@tcp --fsname=b --index=0", "/mnt/b");
 
     cluster.run_client("reload -y");
     crate::problems::wait_alert(&cluster, "b-MDT0000", AlertKind::TargetNotInService);

@@ -38,6 +38,7 @@ impl Engine {
             }
         }
 
+        self.configure_unconfigured_targets(now);
         self.configure_file_systems(now);
         self.configure_service_nodes(now);
         self.configure_protection_checks(now);

@@ -3,6 +3,8 @@
 //! The preview applies the new configuration to a scratch engine, so it identifies resources by the same code
 //! as the reload.
 
+use std::collections::BTreeSet;
+
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_ha_api::reasons::join;
@@ -11,6 +13,7 @@ use coordinatool_ha_model::state::State;
 
 use super::event::{LostState, Start};
 use super::machine::Engine;
+use super::unconfigured_targets::{UnconfiguredTarget, has_target};
 use super::view::View;
 
 impl View<'_> {
@@ -22,9 +25,12 @@ impl View<'_> {
                 .push("the changed etcd settings take effect on each manager when it restarts".to_owned());
         }
 
-        for name in self.dropped_targets().filter(|name| !new.resources.contains_key(name)) {
+        let dismissed = self.unconfigured_targets().filter(UnconfiguredTarget::is_dismissed_by_reload);
+        let lacking: BTreeSet<_> =
+            self.dropped_targets().chain(dismissed.map(|target| target.name.into())).collect();
+        for name in lacking.iter().filter(|name| !has_target(new, name.as_str())) {
             consequences.push(format!(
-                "{name} has left the configuration earlier; its alert will end unless the target still exists"
+                "the configuration still lacks {name}; its alert will end unless the target is mounted or registered"
             ));
         }
 

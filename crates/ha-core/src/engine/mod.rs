@@ -60,7 +60,7 @@ mod steps;
 mod stops;
 mod succession;
 mod timers;
-mod unknown_mounts;
+mod unconfigured_targets;
 mod view;
 
 #[cfg(test)]

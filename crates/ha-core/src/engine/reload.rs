@@ -33,6 +33,7 @@ impl Engine {
         self.record_configuration();
         self.groups.configure(&self.config, now);
         self.accept_dropped_targets();
+        self.dismiss_unconfigured_targets();
         self.apply_configuration(now, Some(&old_config));
         self.keep_refusals_of_renamed_resources(now, Some(&old_config));
 

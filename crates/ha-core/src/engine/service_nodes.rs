@@ -4,7 +4,7 @@
 //! The NIDs of targets are stored, because they are needed most when the MGS is down. Each manager process
 //! reads the NIDs of hosts again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
@@ -21,8 +21,6 @@ use super::machine::Engine;
 use super::parts::operations::QueryOrigin;
 use super::parts::service_nodes::{Exclusions, NidSource};
 use super::timers::Timer;
-use super::unknown_mounts::has_target;
-use super::view::marks::Mark;
 
 /// How often NIDs are read again, in order to detect manual changes. The start of a target triggers an
 /// immediate read.
@@ -185,7 +183,7 @@ impl Engine {
         let Some(log) = lctl_output(answer) else { return };
 
         let mut registered = llog::targets(&log);
-        self.mark_erased_targets(name, &registered);
+        self.registered_targets_read(now, name, &registered, &llog::deactivated_targets(&log));
 
         let mut missing = BTreeSet::new();
         for target in system.targets.iter().filter(|target| target.role != Role::Mgt) {
@@ -196,21 +194,6 @@ impl Engine {
             self.store_service_nodes(now, target.name.clone(), nids.unwrap_or_default());
         }
         self.nids.client_log_answered(name, missing);
-
-        // The remaining targets are not configured, which is right only for retired ones.
-        let retired = llog::deactivated_targets(&log);
-        let unconfigured = registered.into_keys().filter(|target| !retired.contains(target.as_str()));
-        self.nids.note_unconfigured(name, unconfigured, now);
-    }
-
-    /// A writeconf erases the unconfigured targets from the log, and thereby the cause of their alert. Their files are
-    /// unreachable from then on, so the alert must stay until someone confirms the change.
-    fn mark_erased_targets(&mut self, system: &str, registered: &BTreeMap<String, Vec<String>>) {
-        for (target, _) in self.nids.unconfigured(system) {
-            if !registered.contains_key(target) && !has_target(&self.config, target) {
-                self.state.record(Mark::DroppedTarget(target.as_str().into()).addition());
-            }
-        }
     }
 
     /// Reads the MGS NIDs from the mount options of MDT0000, and stores them as the service nodes of the

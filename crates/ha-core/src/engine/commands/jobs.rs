@@ -20,7 +20,7 @@ use coordinatool_ha_model::state::{JobRecord, Record};
 
 use super::{CommandPlan, FollowUp};
 use crate::engine::machine::Engine;
-use crate::engine::unknown_mounts::has_target;
+use crate::engine::unconfigured_targets::has_target;
 use crate::engine::view::View;
 use crate::engine::view::management::{conflict, not_found};
 
@@ -40,11 +40,9 @@ impl View<'_> {
 
         let mut consequences: Vec<_> = planned.jobs.iter().map(describe_job).chain(planned.notes).collect();
         if let JobOrder::Nids { file_system, writeconf: true } = &order {
-            for (target, _) in self.nids.unconfigured(file_system) {
-                if !has_target(config.as_deref().unwrap_or(self.config), target) {
-                    consequences
-                        .push(format!("clients will lose {target} and its files; add it to ha.d first"));
-                }
+            let lost = self.targets_lost_in_writeconf(file_system, config.as_deref().unwrap_or(self.config));
+            for target in lost {
+                consequences.push(format!("clients will lose {target} and its files; add it to ha.d first"));
             }
         }
 
@@ -55,6 +53,12 @@ impl View<'_> {
             follow_up: FollowUp::Jobs { jobs: planned.jobs, secrets, config },
             ..CommandPlan::new(EventKind::from_name(planned.event), planned.object)
         })
+    }
+
+    /// Only the targets in `config` register again.
+    fn targets_lost_in_writeconf(&self, system: &str, config: &Config) -> BTreeSet<String> {
+        let unconfigured = self.unconfigured_targets().filter(|target| target.file_system() == system);
+        unconfigured.map(|target| target.name).filter(|name| !has_target(config, name)).collect()
     }
 
     /// Rejects jobs on an object that another running command uses, because the two would undo each other's

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_base::time::{Mono, Now};
+use coordinatool_base::time::Mono;
 use coordinatool_ha_api::ids::{GroupId, HostId};
 use coordinatool_ha_model::config::Config;
 
@@ -18,14 +18,6 @@ pub(crate) enum NidSource {
     MountOptions(String),
     /// The mounted targets of a host.
     Mounts(HostId),
-}
-
-/// The first target of a file system that was seen mounted without being configured.
-#[derive(Debug)]
-pub(crate) struct UnknownMount {
-    pub target: String,
-    pub host: HostId,
-    pub since: Now,
 }
 
 /// For each group, the hosts on which the group must not start. Each host maps to a target that clients could
@@ -51,10 +43,6 @@ pub(crate) struct Nids {
     excluded: Exclusions,
     /// By file system.
     unregistered: BTreeMap<String, UnregisteredTargets>,
-    /// By file system: the active targets in the client log that `ha.d` lacks, and when each was first seen.
-    unconfigured: BTreeMap<String, BTreeMap<String, Now>>,
-    /// By file system. An entry stays until the next reload, because the alert matters most after a server's crash.
-    unknown_mounts: BTreeMap<String, UnknownMount>,
 }
 
 /// Read-only accessors.
@@ -75,14 +63,6 @@ impl Nids {
         self.unregistered.get(system).is_some_and(|targets| targets.confirmed.contains(target))
     }
 
-    pub(crate) fn unconfigured(&self, system: &str) -> impl Iterator<Item = (&String, &Now)> {
-        self.unconfigured.get(system).into_iter().flatten()
-    }
-
-    pub(crate) fn unknown_mounts(&self) -> &BTreeMap<String, UnknownMount> {
-        &self.unknown_mounts
-    }
-
     /// A target of the group that clients would not find on the host.
     pub(crate) fn unreachable_target(&self, group: &GroupId, host: &HostId) -> Option<&String> {
         self.excluded.get(group)?.get(host)
@@ -95,10 +75,6 @@ impl Nids {
     pub(crate) fn configure(&mut self, config: &Config) {
         self.of_hosts.retain(|host, _| config.hosts.contains_key(host));
         self.unregistered.retain(|system, _| config.file_systems.contains_key(system));
-        self.unconfigured.retain(|system, _| {
-            config.settings.check_service_nodes && config.file_systems.contains_key(system)
-        });
-        self.unknown_mounts.clear();
         self.queried.clear();
     }
 
@@ -131,24 +107,6 @@ impl Nids {
         let targets = self.unregistered.entry(system.to_owned()).or_default();
         targets.confirmed = &targets.latest & &missing;
         targets.latest = missing;
-    }
-
-    pub(crate) fn note_unconfigured(
-        &mut self,
-        system: &str,
-        targets: impl Iterator<Item = String>,
-        now: Now,
-    ) {
-        let known = self.unconfigured.entry(system.to_owned()).or_default();
-        let earlier = std::mem::take(known);
-        for target in targets {
-            let since = earlier.get(&target).copied().unwrap_or(now);
-            known.insert(target, since);
-        }
-    }
-
-    pub(crate) fn note_unknown_mount(&mut self, system: &str, mount: UnknownMount) {
-        self.unknown_mounts.entry(system.to_owned()).or_insert(mount);
     }
 
     pub(crate) fn target_nids_changed(&mut self) {

@@ -15,7 +15,7 @@ use coordinatool_ha_model::state::State;
 
 use super::harness::Harness;
 use crate::engine::LostState;
-use crate::engine::unknown_mounts::has_target;
+use crate::engine::unconfigured_targets::has_target;
 
 const MDT: &str = "fs-MDT0000";
 const MINUTE: Duration = Duration::from_secs(60);

@@ -3,23 +3,31 @@
 //! `State` and `Record` are released types, and cannot grow. So each mark is stored among the stopped resources, under
 //! a name that starts with a tab. No resource has such a name, so an earlier version keeps the mark and ignores it.
 
+use coordinatool_base::time::Wall;
 use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_ha_model::state::Record;
 
 use super::View;
+use crate::engine::unconfigured_targets::{Evidence, UnconfiguredTarget};
 
 const UNMOUNTED: &str = "unmounted";
 const DROPPED_TARGET: &str = "dropped-target";
 const EARLIER_STOP: &str = "earlier-stop";
+const UNCONFIGURED: &str = "unconfigured";
+const REGISTERED: &str = "registered";
+const ERASED: &str = "erased";
+const MOUNTED: &str = "mounted";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Mark {
     /// The resource has stopped running on a host during the maintenance of that host.
     Unmounted { host: HostId, resource: ResourceId },
-    /// The configuration lacked this target at a manager's start or at a writeconf, and nobody has confirmed that.
+    /// The configuration lacked this target at a manager's start, and nobody has confirmed that.
     DroppedTarget(ResourceId),
     /// The resource was stopped before its name left the configuration, and no probe has found it since its return.
     EarlierStop(ResourceId),
+    /// Lustre has shown a target that the configuration lacks.
+    Unconfigured(UnconfiguredTarget),
 }
 
 impl Mark {
@@ -28,6 +36,14 @@ impl Mark {
             Self::Unmounted { host, resource } => format!("\t{UNMOUNTED}\t{host}\t{resource}").into(),
             Self::DroppedTarget(target) => format!("\t{DROPPED_TARGET}\t{target}").into(),
             Self::EarlierStop(resource) => format!("\t{EARLIER_STOP}\t{resource}").into(),
+            Self::Unconfigured(UnconfiguredTarget { name, evidence, since }) => {
+                let evidence = match evidence {
+                    Evidence::Registered => REGISTERED.to_owned(),
+                    Evidence::Erased => ERASED.to_owned(),
+                    Evidence::Mounted(host) => format!("{MOUNTED}\t{host}"),
+                };
+                format!("\t{UNCONFIGURED}\t{name}\t{}\t{evidence}", since.0).into()
+            }
         }
     }
 
@@ -39,6 +55,16 @@ impl Mark {
             }
             [DROPPED_TARGET, target] => Some(Self::DroppedTarget(target.into())),
             [EARLIER_STOP, resource] => Some(Self::EarlierStop(resource.into())),
+            [UNCONFIGURED, name, since, ref evidence @ ..] => {
+                let evidence = match *evidence {
+                    [REGISTERED] => Evidence::Registered,
+                    [ERASED] => Evidence::Erased,
+                    [MOUNTED, host] => Evidence::Mounted(host.into()),
+                    _ => return None,
+                };
+                let since = Wall(since.parse().ok()?);
+                Some(Self::Unconfigured(UnconfiguredTarget { name: name.to_owned(), evidence, since }))
+            }
             _ => None,
         }
     }
@@ -73,6 +99,13 @@ impl View<'_> {
         })
     }
 
+    pub(crate) fn unconfigured_targets(&self) -> impl Iterator<Item = UnconfiguredTarget> {
+        self.marks().filter_map(|mark| match mark {
+            Mark::Unconfigured(target) => Some(target),
+            _ => None,
+        })
+    }
+
     pub(crate) fn has_mark(&self, mark: &Mark) -> bool {
         self.state.stopped.contains(&mark.stored_name())
     }
@@ -84,10 +117,16 @@ mod tests {
 
     #[test]
     fn stored_marks_stay_readable() {
+        let unconfigured = |evidence| {
+            Mark::Unconfigured(UnconfiguredTarget { name: "a-OST0000".into(), evidence, since: Wall(7) })
+        };
         for (stored, mark) in [
             ("\tunmounted\th1\ttank", Mark::Unmounted { host: "h1".into(), resource: "tank".into() }),
             ("\tdropped-target\tost0", Mark::DroppedTarget("ost0".into())),
             ("\tearlier-stop\tost0", Mark::EarlierStop("ost0".into())),
+            ("\tunconfigured\ta-OST0000\t7\tregistered", unconfigured(Evidence::Registered)),
+            ("\tunconfigured\ta-OST0000\t7\terased", unconfigured(Evidence::Erased)),
+            ("\tunconfigured\ta-OST0000\t7\tmounted\th1", unconfigured(Evidence::Mounted("h1".into()))),
         ] {
             assert_eq!(mark.stored_name().as_str(), stored);
             assert_eq!(Mark::parse(&stored.into()), Some(mark));

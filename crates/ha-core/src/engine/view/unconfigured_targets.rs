@@ -1,13 +1,14 @@
 //! Alerts for targets that exist, but that the configuration lacks. Nothing would fail them over.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use coordinatool_ha_api::alert::DetailedAlert;
 use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_model::storage;
 
 use super::View;
 use super::service_nodes::abbreviated;
-use crate::engine::parts::service_nodes::UnknownMount;
-use crate::engine::unknown_mounts::has_target;
+use crate::engine::unconfigured_targets::{Evidence, UnconfiguredTarget};
 
 impl View<'_> {
     /// Several sources can show the same target, so each skips those that are already reported.
@@ -18,14 +19,7 @@ impl View<'_> {
 
         let mut alerts = self.removed_mount_alerts();
         alerts.extend(self.dropped_target_alert(&alerts));
-        for system in self.config.file_systems.keys() {
-            alerts.extend(self.omitted_target_alert(system, &alerts));
-        }
-        for (system, mount) in self.nids.unknown_mounts() {
-            if !is_reported(&mount.target, &alerts) {
-                alerts.push(unknown_mount_alert(system, mount));
-            }
-        }
+        alerts.extend(self.found_target_alerts(&alerts));
         alerts
     }
 
@@ -74,31 +68,40 @@ impl View<'_> {
         Some(DetailedAlert::new(AlertKind::TargetNotInService, first.as_str(), text, since))
     }
 
-    /// Returns a warning if the MGS lists targets that the configuration lacks. The manager's state may never have had
-    /// them, for example if it comes from an old backup.
-    fn omitted_target_alert(&self, system: &str, reported: &[DetailedAlert]) -> Option<DetailedAlert> {
-        let is_covered = |target: &str| has_target(self.config, target) || is_reported(target, reported);
-        let omitted: Vec<_> =
-            self.nids.unconfigured(system).filter(|(target, _)| !is_covered(target)).collect();
-        let (first, since) = omitted.first()?;
+    /// Returns one alert for each file system and piece of evidence.
+    fn found_target_alerts(&self, reported: &[DetailedAlert]) -> Vec<DetailedAlert> {
+        let mut targets: Vec<_> = self.unconfigured_targets().collect();
+        targets.sort_by(|one, other| one.evidence.cmp(&other.evidence));
 
-        let names: Vec<_> = omitted.iter().map(|(target, _)| target.as_str()).collect();
-        let text = format!(
-            "the MGS lists targets that ha.d lacks, so they are not started or failed over: {}; add them and reload, \
-             or deactivate a retired OST with `lctl conf_param TARGET.osc.active=0`",
-            abbreviated(&names)
-        );
-        Some(DetailedAlert::new(AlertKind::TargetNotInService, first.as_str(), text, since.wall.0))
+        let mut covered: BTreeSet<_> = reported.iter().map(|alert| &alert.object).collect();
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for target in targets.iter().filter(|target| covered.insert(&target.name)) {
+            groups.entry((target.file_system(), &target.evidence)).or_default().push(target);
+        }
+        groups.values().filter_map(|group| found_target_alert(group)).collect()
     }
 }
 
-fn unknown_mount_alert(system: &str, mount: &UnknownMount) -> DetailedAlert {
-    let text = format!(
-        "the target was found mounted on {}, but ha.d lacks it, so it is not started or failed over; add or \
-         unmount it and reload, or add a whole file system with `ctool fs import {system}`",
-        mount.host
-    );
-    DetailedAlert::new(AlertKind::TargetNotInService, &mount.target, text, mount.since.wall.0)
+fn found_target_alert(targets: &[&UnconfiguredTarget]) -> Option<DetailedAlert> {
+    let first = targets.first()?;
+    let system = first.file_system();
+    let names = abbreviated(&Vec::from_iter(targets.iter().map(|target| target.name.as_str())));
+
+    let text = match &first.evidence {
+        Evidence::Registered => format!(
+            "the MGS lists targets that ha.d lacks, so they are not started or failed over: {names}; add them and \
+             reload, or deactivate a retired OST with `lctl conf_param TARGET.osc.active=0`"
+        ),
+        Evidence::Erased => format!(
+            "clients cannot reach the files on {names}, which ha.d lacks and the MGS has forgotten; add the targets and \
+             run `ctool fs nids {system} --writeconf`, or confirm their removal with `ctool ha reload`"
+        ),
+        Evidence::Mounted(host) => format!(
+            "targets that ha.d lacks were found mounted on {host}, and are not started or failed over: {names}; add or \
+             unmount them and reload, or add a whole file system with `ctool fs import {system}`"
+        ),
+    };
+    Some(DetailedAlert::new(AlertKind::TargetNotInService, &first.name, text, first.since.0))
 }
 
 fn is_reported(target: &str, alerts: &[DetailedAlert]) -> bool {
