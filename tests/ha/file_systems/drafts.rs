@@ -313,9 +313,24 @@ fn a_writeconf_does_not_end_the_alert_for_an_unconfigured_target() {
     cluster.start_manager();
     crate::problems::wait_alert(&cluster, "home-OST0001", AlertKind::TargetNotInService);
 
+    cluster.settle();
     cluster.run_client("reload -y");
+    assert_output(&cluster, "fs nids home --writeconf -y", 0, &["clients will lose home-OST0001"]);
+    wait_for_erased_target(&cluster);
+
+    assert_output(&cluster, "clear home", 0, &["home-OST0001 will be forgotten"]);
     cluster
         .wait("the alert clears", |status| !status.has_alert("home-OST0001", AlertKind::TargetNotInService));
+}
+
+#[test]
+fn a_writeconf_warns_of_a_target_that_has_left_the_file_since_the_last_reload() {
+    let (cluster, _) = imported_pair();
+    let file = cluster.directory().join("ha.d/home.yaml");
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(&file, text.split_once("- name: OST0000").unwrap().0).unwrap();
+
+    assert_output(&cluster, "fs nids home --writeconf --dry-run", 0, &["clients will lose home-OST0000"]);
 }
 
 #[test]

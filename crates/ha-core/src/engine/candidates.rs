@@ -19,7 +19,6 @@ use super::machine::Engine;
 use super::parts::hosts::Configured;
 use super::parts::resources::{DefinitionId, MAX_FAILED_STOPS};
 use super::timers::Timer;
-use super::view::marks::Mark;
 
 impl Engine {
     /// Updates hosts, resource definitions and candidates from the configuration and the stored state.
@@ -138,24 +137,6 @@ impl Engine {
             address: entry.address.clone(),
             port: entry.port,
         });
-    }
-
-    /// Call this at the start. Nobody has confirmed that a target has left the configuration, and the cause can be a
-    /// file that is missing from `ha.d`.
-    pub(super) fn mark_dropped_targets(&mut self) {
-        let view = self.view();
-        let returned = view.dropped_targets().filter(|name| self.config.resources.contains_key(name));
-        let mut records: Vec<_> = returned.map(|name| Mark::DroppedTarget(name).removal()).collect();
-
-        let dropped = self.resources.unconfigured_targets().map(|name| Mark::DroppedTarget(name.clone()));
-        records.extend(dropped.filter(|mark| !view.has_mark(mark)).map(|mark| mark.addition()));
-        records.into_iter().for_each(|record| self.state.record(record));
-    }
-
-    pub(super) fn accept_dropped_targets(&mut self) {
-        for target in Vec::from_iter(self.view().dropped_targets()) {
-            self.state.record(Mark::DroppedTarget(target).removal());
-        }
     }
 
     /// Adds a host as a candidate for the resources that its agent reports as started. Another manager may

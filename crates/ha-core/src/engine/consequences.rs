@@ -3,8 +3,6 @@
 //! The preview applies the new configuration to a scratch engine, so it identifies resources by the same code
 //! as the reload.
 
-use std::collections::BTreeSet;
-
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_ha_api::reasons::join;
@@ -13,7 +11,6 @@ use coordinatool_ha_model::state::State;
 
 use super::event::{LostState, Start};
 use super::machine::Engine;
-use super::unconfigured_targets::{UnconfiguredTarget, has_target};
 use super::view::View;
 
 impl View<'_> {
@@ -23,15 +20,6 @@ impl View<'_> {
         if new.settings.etcd != self.config.settings.etcd {
             consequences
                 .push("the changed etcd settings take effect on each manager when it restarts".to_owned());
-        }
-
-        let dismissed = self.unconfigured_targets().filter(UnconfiguredTarget::is_dismissed_by_reload);
-        let lacking: BTreeSet<_> =
-            self.dropped_targets().chain(dismissed.map(|target| target.name.into())).collect();
-        for name in lacking.iter().filter(|name| !has_target(new, name.as_str())) {
-            consequences.push(format!(
-                "the configuration still lacks {name}; its alert will end unless the target is mounted or registered"
-            ));
         }
 
         let scratch = self.scratch_engine_with(now, new);

@@ -32,8 +32,6 @@ impl Engine {
         let old_config = std::mem::replace(&mut self.config, config);
         self.record_configuration();
         self.groups.configure(&self.config, now);
-        self.accept_dropped_targets();
-        self.dismiss_unconfigured_targets();
         self.apply_configuration(now, Some(&old_config));
         self.keep_refusals_of_renamed_resources(now, Some(&old_config));
 

@@ -1,7 +1,9 @@
 //! Finds targets that the configuration lacks, as after the restore of an old backup. The manager would fence their
 //! server, and start them nowhere.
 //!
-//! The findings are stored, because they matter most when that server or the MGS is down.
+//! The findings are stored, because they matter most when that server or the MGS is down. Only the administrator
+//! knows whether a target that has disappeared is still needed, so only `ctool ha clear NAME` confirms its removal. A
+//! reload cannot, because many commands reload for other reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +17,7 @@ use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_ha_model::storage;
 
 use super::machine::Engine;
+use super::view::View;
 use super::view::marks::Mark;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,11 +41,6 @@ impl UnconfiguredTarget {
     pub(crate) fn file_system(&self) -> &str {
         self.name.rsplit_once('-').map_or("", |(system, _)| system)
     }
-
-    /// Only the administrator knows whether a target that has disappeared is still needed.
-    pub(crate) fn is_dismissed_by_reload(&self) -> bool {
-        self.evidence != Evidence::Registered
-    }
 }
 
 /// Returns whether a target of `ha.d` has this name, or a resource is named after it.
@@ -51,9 +49,46 @@ pub(super) fn has_target(config: &Config, name: &str) -> bool {
     config.resources.contains_key(name) || targets.any(|target| target.name == name)
 }
 
+impl View<'_> {
+    /// Returns the marks that an operator removes by naming a target or its file system, with their targets.
+    pub(super) fn unconfirmed_removals(&self, name: &str) -> Vec<(String, Mark)> {
+        let marks = self.marks().filter_map(|mark| match &mark {
+            Mark::DroppedTarget(target) => Some((target.to_string(), mark)),
+            Mark::Unconfigured(target) if target.evidence != Evidence::Registered => {
+                Some((target.name.clone(), mark))
+            }
+            _ => None,
+        });
+
+        // A pool or a host can have the name of a file system, and its failures are then what the operator means.
+        let config = self.config;
+        let is_configured = config.resources.contains_key(name)
+            || config.groups.contains_key(name)
+            || config.hosts.contains_key(name);
+        let is_in_system =
+            |target: &str| parse_target(target).is_some_and(|(system, ..)| system == Some(name));
+        marks.filter(|(target, _)| target == name || (!is_configured && is_in_system(target))).collect()
+    }
+}
+
 impl Engine {
+    /// Call this at the start. Nobody has confirmed that a target has left the configuration, and the cause can be a
+    /// file that is missing from `ha.d`.
+    pub(super) fn mark_dropped_targets(&mut self) {
+        let dropped = self.resources.unconfigured_targets().map(|name| Mark::DroppedTarget(name.clone()));
+        for mark in Vec::from_iter(dropped.filter(|mark| !self.view().has_mark(mark))) {
+            self.state.record(mark.addition());
+        }
+    }
+
     /// Call this after a configuration change, while the state still has the data of removed targets.
     pub(super) fn configure_unconfigured_targets(&mut self, now: Now) {
+        for target in Vec::from_iter(self.view().dropped_targets()) {
+            if has_target(&self.config, target.as_str()) {
+                self.state.record(Mark::DroppedTarget(target).removal());
+            }
+        }
+
         if !self.config.settings.check_service_nodes {
             return self.forget_unconfigured(|_, _| true);
         }
@@ -70,10 +105,6 @@ impl Engine {
         self.forget_unconfigured(|config, target| {
             target.evidence == Evidence::Registered && !config.file_systems.contains_key(target.file_system())
         });
-    }
-
-    pub(super) fn dismiss_unconfigured_targets(&mut self) {
-        self.forget_unconfigured(|_, target| target.is_dismissed_by_reload());
     }
 
     pub(super) fn registered_targets_read(
@@ -95,8 +126,18 @@ impl Engine {
         let active = registered.keys().filter(|name| !retired.contains(name.as_str()));
         self.note_unconfigured(now, active.cloned().collect(), &Evidence::Registered);
 
+        // A deactivation on the MGS confirms the removal too.
+        let deactivated: BTreeSet<_> = self
+            .view()
+            .unconfigured_targets()
+            .filter(|target| {
+                target.evidence == Evidence::Registered && retired.contains(target.name.as_str())
+            })
+            .map(|target| target.name)
+            .collect();
         self.forget_unconfigured(|_, target| match target.evidence {
-            Evidence::Registered => is_erased(target) || retired.contains(target.name.as_str()),
+            _ if deactivated.contains(&target.name) => true,
+            Evidence::Registered => is_erased(target),
             Evidence::Erased => registered.contains_key(&target.name),
             Evidence::Mounted(_) => false,
         });

@@ -58,7 +58,16 @@ impl View<'_> {
     /// Only the targets in `config` register again.
     fn targets_lost_in_writeconf(&self, system: &str, config: &Config) -> BTreeSet<String> {
         let unconfigured = self.unconfigured_targets().filter(|target| target.file_system() == system);
-        unconfigured.map(|target| target.name).filter(|name| !has_target(config, name)).collect()
+
+        // The command also loads the files, which may have lost a target since the last reload.
+        let configured = self.config.file_systems.get(system).into_iter().flat_map(|old| &old.targets);
+        let registered = configured
+            .filter(|target| !self.groups.is_not_in_service(&target.resource))
+            .map(|target| target.name.clone())
+            .filter(|name| !self.state.retired.contains(name));
+
+        let names = unconfigured.map(|target| target.name).chain(registered);
+        names.filter(|name| !has_target(config, name)).collect()
     }
 
     /// Rejects jobs on an object that another running command uses, because the two would undo each other's

@@ -1,5 +1,7 @@
 //! Commands for individual resources and groups: start, stop and clear.
 
+use std::collections::BTreeSet;
+
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::{GroupId, ResourceId};
@@ -123,15 +125,25 @@ impl View<'_> {
     }
 
     pub(super) fn plan_clear(&self, target: Option<String>) -> Result<CommandPlan, Denial> {
+        let removals = target.as_deref().map(|name| self.unconfirmed_removals(name)).unwrap_or_default();
         let mut resources = match &target {
+            Some(name) if !removals.is_empty() => self.resources_to_clear(name).unwrap_or_default(),
             Some(name) => self.resources_to_clear(name)?,
             None => self.config.resources.keys().cloned().collect(),
         };
-        let mut consequences = vec![
-            "the recorded failures will be cleared, and the manager will try again to start the resources that \
-             are stopped because of these failures"
-                .to_owned(),
-        ];
+
+        let removed: BTreeSet<_> = removals.iter().map(|(name, _)| name).collect();
+        let mut consequences: Vec<_> = removed
+            .iter()
+            .map(|name| format!("{name} will be forgotten, unless it is still mounted or registered"))
+            .collect();
+        if removed.is_empty() || !resources.is_empty() {
+            consequences.push(
+                "the recorded failures will be cleared, and the manager will try again to start the resources that \
+                 are stopped because of these failures"
+                    .to_owned(),
+            );
+        }
 
         // A disk's refusal protects against a double mount, so only a command that names it may drop it.
         let is_named = |name: &str| {
@@ -152,6 +164,7 @@ impl View<'_> {
         Ok(CommandPlan {
             what: format!("clear the failures of {object}"),
             consequences,
+            records: removals.iter().map(|(_, mark)| mark.removal()).collect(),
             follow_up: FollowUp::ClearFailures(resources),
             ..CommandPlan::new(EventKind::Clear, object)
         })

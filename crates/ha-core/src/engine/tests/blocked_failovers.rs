@@ -197,6 +197,12 @@ fn a_target_that_the_configuration_has_lost_during_a_power_cut() {
     }
 
     harness.submit(Command::Reload { config: Box::new(harness.config.clone()) }).unwrap();
+    for other in [None, Some("b"), Some("h0")] {
+        harness.submit(Command::Clear { target: other.map(str::to_owned) }).unwrap();
+    }
+    assert!(harness.has_alert(AlertKind::TargetNotInService, "a"));
+
+    harness.submit(Command::Clear { target: Some("a".to_owned()) }).unwrap();
     assert!(!harness.has_alert(AlertKind::TargetNotInService, "a"));
     harness.run(Duration::from_secs(1));
     harness.restart(harness.stored.clone(), LostState::No);

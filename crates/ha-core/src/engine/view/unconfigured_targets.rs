@@ -61,7 +61,7 @@ impl View<'_> {
 
         let text = format!(
             "the configuration has lost {} of the earlier targets, such as {first}, so they are not started; put \
-             them back, or confirm the change with `ctool ha reload`",
+             them back, or confirm each removal with `ctool ha clear TARGET`",
             unmounted.len()
         );
         let since = self.leadership.started_at_wall();
@@ -94,11 +94,12 @@ fn found_target_alert(targets: &[&UnconfiguredTarget]) -> Option<DetailedAlert> 
         ),
         Evidence::Erased => format!(
             "clients cannot reach the files on {names}, which ha.d lacks and the MGS has forgotten; add the targets and \
-             run `ctool fs nids {system} --writeconf`, or confirm their removal with `ctool ha reload`"
+             run `ctool fs nids {system} --writeconf`, or confirm each removal with `ctool ha clear TARGET`"
         ),
         Evidence::Mounted(host) => format!(
-            "targets that ha.d lacks were found mounted on {host}, and are not started or failed over: {names}; add or \
-             unmount them and reload, or add a whole file system with `ctool fs import {system}`"
+            "targets that ha.d lacks were found mounted on {host}, and are not started or failed over: {names}; add them \
+             and reload, add a whole file system with `ctool fs import {system}`, or unmount each and run \
+             `ctool ha clear TARGET`"
         ),
     };
     Some(DetailedAlert::new(AlertKind::TargetNotInService, &first.name, text, first.since.0))
