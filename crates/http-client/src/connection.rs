@@ -79,6 +79,7 @@ pub async fn connect_tls(
 pub struct Connection {
     // The body and the stream are boxed, so that a program contains hyper's client only once.
     sender: SendRequest<UnsyncBoxBody<Bytes, io::Error>>,
+    is_used: bool,
 }
 
 impl Connection {
@@ -88,7 +89,12 @@ impl Connection {
         let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
         // The task's result can be ignored, because an error also reaches the request or its response body.
         tokio::spawn(driver);
-        Ok(Self { sender })
+        Ok(Self { sender, is_used: false })
+    }
+
+    /// Returns whether the connection is open, and its last response has arrived completely.
+    pub fn is_idle(&self) -> bool {
+        self.sender.is_ready()
     }
 
     /// Sends the only request of a new connection. Both bodies are streamed.
@@ -97,7 +103,7 @@ impl Connection {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        Ok(self.sender.send_request(request.map(boxed)).await?)
+        self.stream(request).await
     }
 
     /// Sends a request. Both bodies are streamed. The connection can be used again once the response body has
@@ -107,7 +113,11 @@ impl Connection {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        self.sender.ready().await?;
+        // hyper queues the first request at once. Only a queued request learns why the connection has failed,
+        // for example because of a rejected certificate.
+        if std::mem::replace(&mut self.is_used, true) {
+            self.sender.ready().await?;
+        }
         Ok(self.sender.send_request(request.map(boxed)).await?)
     }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use coordinatool_base::api_error::ErrorKind;
-use coordinatool_http_client::{Stream, read_body};
+use coordinatool_http_client::{Connection, read_body};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Response, StatusCode, header};
@@ -19,7 +19,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::error::{ApiError, Failure, parse_envelope, parse_rejection};
-use super::transport::{MAX_LINE_BYTES, RepeatableRequest, Transport, send_on};
+use super::pool::Pool;
+use super::transport::{MAX_LINE_BYTES, RepeatableRequest, Transport, send_on, start_http};
 use crate::console::print_error;
 use crate::remote::{NoCertificate, Remote, load_identity};
 use crate::text::one_line;
@@ -47,6 +48,7 @@ pub(super) struct Daemons {
     pub takeover_timeout: Duration,
     /// The daemon that last served a request. It is tried first.
     last_active: Arc<Mutex<Option<Transport>>>,
+    pool: Arc<Pool>,
 }
 
 /// The part of a daemon's failover status that identifies the active daemon.
@@ -102,6 +104,7 @@ impl Daemons {
             certificate,
             takeover_timeout: TAKEOVER_TIMEOUT,
             last_active: Arc::default(),
+            pool: Arc::default(),
         }
     }
 
@@ -111,6 +114,10 @@ impl Daemons {
 
     /// Returns the active daemon's response. If only standbys respond, the error has the kind `Standby`.
     pub(super) async fn send(&self, request: &RepeatableRequest<'_>) -> Result<Response<Incoming>, Failure> {
+        if let Some(response) = self.try_open_connection(request).await {
+            return Ok(response);
+        }
+
         let started = Instant::now();
         let mut has_announced = false;
         loop {
@@ -130,6 +137,19 @@ impl Daemons {
                 ));
             }
             sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Sends a query on a connection that an earlier request has opened. A command always gets a new one: if the
+    /// daemon had just closed the old one, nobody could tell whether the command was executed.
+    async fn try_open_connection(&self, request: &RepeatableRequest<'_>) -> Option<Response<Incoming>> {
+        let daemon = self.last_active().filter(|_| request.method == Method::GET)?;
+        let connection = self.pool.take(&daemon)?;
+        match self.send_to(&daemon, connection, request).await {
+            Delivery::Response(response) if response.status() != StatusCode::SERVICE_UNAVAILABLE => {
+                Some(response)
+            }
+            _ => None,
         }
     }
 
@@ -157,8 +177,8 @@ impl Daemons {
                 Ok(Some(attempt)) => attempt.map_err(|error| ApiError::Lost(error.to_string()))?,
             };
 
-            let delivery = match stream {
-                Ok(stream) => self.send_to(&daemon, stream, request).await,
+            let delivery = match async { start_http(stream?).await }.await {
+                Ok(connection) => self.send_to(&daemon, connection, request).await,
                 Err(error) => Delivery::SafeToRepeat(error),
             };
 
@@ -226,17 +246,22 @@ impl Daemons {
         Ok(active)
     }
 
-    /// Sends the request on an open connection.
+    /// Sends the request on an open connection, and keeps that connection if a query succeeds.
     async fn send_to(
         &self,
         daemon: &Transport,
-        stream: Box<dyn Stream>,
+        mut connection: Connection,
         request: &RepeatableRequest<'_>,
     ) -> Delivery {
         let RepeatableRequest { method, path, content_type, body } = request;
-        let sending = send_on(stream, method.clone(), path, *content_type, body.clone());
+        let sending = send_on(&mut connection, method.clone(), path, *content_type, body.clone());
         match self.unless_taken_over(daemon, sending).await {
-            Ok(response) => Delivery::Response(response),
+            Ok(response) => {
+                if method == Method::GET && response.status().is_success() {
+                    self.pool.put(daemon, connection);
+                }
+                Delivery::Response(response)
+            }
             Err(ApiError::Lost(cause)) if method != Method::GET => {
                 Delivery::MayHaveExecuted(ApiError::Lost(format!(
                     "{cause}; the command may have been executed, so check its result before you repeat it"
@@ -321,8 +346,7 @@ async fn wait_for_successor(daemon: &Transport, others: &[&Transport]) -> String
 /// Queries a daemon's failover status. Returns `None` if the daemon does not respond within `PROBE_INTERVAL`.
 async fn probe(daemon: &Transport) -> Option<Result<FailoverStatus, ApiError>> {
     let query = async {
-        let stream = daemon.connect().await?;
-        let response = send_on(stream, Method::GET, FAILOVER_PATH, None, Full::<Bytes>::default()).await?;
+        let response = daemon.send_body(Method::GET, FAILOVER_PATH, None, Full::<Bytes>::default()).await?;
         let status = response.status();
         let body = read_body(response.into_body(), MAX_LINE_BYTES).await;
         let body = body.map_err(|error| ApiError::Lost(error.to_string()))?;

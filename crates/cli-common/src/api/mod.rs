@@ -2,6 +2,7 @@
 
 mod active_daemon;
 mod error;
+mod pool;
 mod transport;
 
 use std::io;

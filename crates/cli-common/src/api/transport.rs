@@ -124,13 +124,16 @@ impl Transport {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        send_on(self.connect().await?, method, path, content_type, body).await
+        send_on(&mut start_http(self.connect().await?).await?, method, path, content_type, body).await
     }
 }
 
-/// Sends the only request of a new connection.
+pub(super) async fn start_http(stream: Box<dyn Stream>) -> Result<Connection, ApiError> {
+    Connection::start(stream).await.map_err(transport_error)
+}
+
 pub(super) async fn send_on<B>(
-    stream: Box<dyn Stream>,
+    connection: &mut Connection,
     method: Method,
     path: &str,
     content_type: Option<&str>,
@@ -140,13 +143,12 @@ where
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let connection = Connection::start(stream).await.map_err(transport_error)?;
     let mut request = Request::builder().method(method).uri(path).header("host", "coordinatool");
     if let Some(content_type) = content_type {
         request = request.header("content-type", content_type);
     }
     let request = request.body(body).map_err(|error| ApiError::Strange(error.to_string()))?;
-    connection.send(request).await.map_err(transport_error)
+    connection.stream(request).await.map_err(transport_error)
 }
 
 /// Returns whether the response shows that the manager has found no leader, and therefore did not execute the
