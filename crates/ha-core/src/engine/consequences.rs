@@ -24,6 +24,9 @@ impl View<'_> {
 
         let scratch = self.scratch_engine_with(now, new);
         let after = scratch.view();
+        if !self.may_act() && after.may_act() {
+            consequences.extend(self.consequences_of_stored_stops());
+        }
         for group in self.config.groups.values() {
             consequences.extend(self.consequences_of_removal(group, &after));
         }
@@ -37,6 +40,23 @@ impl View<'_> {
                     "the kind or the parameters of {id} change; the resource starts with the new settings \
                      only after it is proven stopped with the old settings on all hosts"
                 ));
+            }
+        }
+        consequences
+    }
+
+    /// Describes the stops that take effect when the manager begins to act. After the restore of a backup, they can be
+    /// long outdated.
+    pub(super) fn consequences_of_stored_stops(&self) -> Vec<String> {
+        let mut consequences = Vec::new();
+        for group in self.config.groups.values().filter(|group| self.is_managed(&group.id)) {
+            for member in group.members.iter().filter(|member| self.has_own_stop(group, member)) {
+                if let Some(host) = self.resources.running_on(member) {
+                    consequences.push(format!(
+                        "{member} is running on {host}, and will be stopped because of an earlier command; to keep it \
+                         running, run `ctool ha start {member}` while `manage` is false"
+                    ));
+                }
             }
         }
         consequences

@@ -83,7 +83,7 @@ impl Engine {
         engine.groups.configure(&engine.config, now);
         engine.migrate_stored_candidates();
         engine.apply_configuration(now, old_config);
-        engine.mark_dropped_targets();
+        engine.mark_dropped_targets(|_| true);
         engine.resume_previous_process(now);
         engine.finish_event(now);
         engine.drain_effects(effects);

@@ -27,12 +27,16 @@ impl Engine {
             }
         }
 
+        let out_of_use = self.view().resources_out_of_use();
         self.leadership.configure(&config.settings);
         self.zpools = Zpools::of(&config);
         let old_config = std::mem::replace(&mut self.config, config);
         self.record_configuration();
         self.groups.configure(&self.config, now);
         self.apply_configuration(now, Some(&old_config));
+        self.mark_dropped_targets(|name| {
+            old_config.resources.contains_key(name) && !out_of_use.contains(name)
+        });
         self.keep_refusals_of_renamed_resources(now, Some(&old_config));
 
         // The agent takes its heartbeat interval and watchdog lease from the handshake, so repeat the
@@ -48,7 +52,7 @@ impl Engine {
         self.schedule_maintenance(now);
     }
 
-    /// The probes drop the stored candidates at once. A restart would take them for a loss that nobody has confirmed.
+    /// The probes drop the stored candidates at once. A restart would take a stopped target for a lost one.
     fn probe_removed_targets(&mut self, now: Now) {
         let removed =
             self.resources.iter().filter(|(_, one)| !one.is_configured && storage::is_target(&one.spec));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_base::time::{Now, Wall};
 use coordinatool_ha_api::file_system::Role;
-use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::file_system::device::DetailedSurvey;
 use coordinatool_ha_model::file_system::names::parse_target;
@@ -50,6 +50,15 @@ pub(super) fn has_target(config: &Config, name: &str) -> bool {
 }
 
 impl View<'_> {
+    /// Returns the resources that are down on purpose: stopped by an operator, retired, or not yet formatted.
+    pub(super) fn resources_out_of_use(&self) -> BTreeSet<ResourceId> {
+        let members = self.config.groups.values().flat_map(|group| {
+            let is_group_out = self.is_stopped_by_operator(group) || self.groups.is_held_by_job(&group.id);
+            group.members.iter().filter(move |member| is_group_out || self.is_kept_stopped(member))
+        });
+        members.filter(|member| self.resources.running_on(member).is_none()).cloned().collect()
+    }
+
     /// Returns the marks that an operator removes by naming a target or its file system, with their targets.
     pub(super) fn unconfirmed_removals(&self, name: &str) -> Vec<(String, Mark)> {
         let marks = self.marks().filter_map(|mark| match &mark {
@@ -72,10 +81,11 @@ impl View<'_> {
 }
 
 impl Engine {
-    /// Call this at the start. Nobody has confirmed that a target has left the configuration, and the cause can be a
-    /// file that is missing from `ha.d`.
-    pub(super) fn mark_dropped_targets(&mut self) {
-        let dropped = self.resources.unconfigured_targets().map(|name| Mark::DroppedTarget(name.clone()));
+    /// Marks the targets that have left the configuration while in use. The cause can be a file that is missing from
+    /// `ha.d`.
+    pub(super) fn mark_dropped_targets(&mut self, was_in_use: impl Fn(&ResourceId) -> bool) {
+        let names = self.resources.unconfigured_targets().filter(|name| was_in_use(name));
+        let dropped = names.map(|name| Mark::DroppedTarget(name.clone()));
         for mark in Vec::from_iter(dropped.filter(|mark| !self.view().has_mark(mark))) {
             self.state.record(mark.addition());
         }
@@ -83,11 +93,11 @@ impl Engine {
 
     /// Call this after a configuration change, while the state still has the data of removed targets.
     pub(super) fn configure_unconfigured_targets(&mut self, now: Now) {
-        for target in Vec::from_iter(self.view().dropped_targets()) {
-            if has_target(&self.config, target.as_str()) {
-                self.state.record(Mark::DroppedTarget(target).removal());
-            }
-        }
+        // A target can also return under another name.
+        let lacking: BTreeSet<_> = self.resources.unconfigured_targets().collect();
+        let names = self.resources.values().map(|definition| &definition.spec.id);
+        let present: BTreeSet<_> = names.filter(|name| !lacking.contains(name)).cloned().collect();
+        self.forget_dropped(|name| present.contains(name));
 
         if !self.config.settings.check_service_nodes {
             return self.forget_unconfigured(|_, _| true);
@@ -135,6 +145,7 @@ impl Engine {
             })
             .map(|target| target.name)
             .collect();
+        self.forget_dropped(|name| deactivated.contains(name.as_str()));
         self.forget_unconfigured(|_, target| match target.evidence {
             _ if deactivated.contains(&target.name) => true,
             Evidence::Registered => is_erased(target),
@@ -178,6 +189,12 @@ impl Engine {
         for name in names {
             let target = UnconfiguredTarget { name, evidence: evidence.clone(), since: now.wall };
             self.state.record(Mark::Unconfigured(target).addition());
+        }
+    }
+
+    fn forget_dropped(&mut self, is_obsolete: impl Fn(&ResourceId) -> bool) {
+        for target in Vec::from_iter(self.view().dropped_targets().filter(is_obsolete)) {
+            self.state.record(Mark::DroppedTarget(target).removal());
         }
     }
 

@@ -63,6 +63,7 @@ impl View<'_> {
         let configured = self.config.file_systems.get(system).into_iter().flat_map(|old| &old.targets);
         let registered = configured
             .filter(|target| !self.groups.is_not_in_service(&target.resource))
+            .filter(|target| !self.groups.is_held_by_job(&target.resource.as_str().into()))
             .map(|target| target.name.clone())
             .filter(|name| !self.state.retired.contains(name));
 

@@ -199,7 +199,7 @@ impl View<'_> {
             Command::Unmanage { group } => self.plan_unmanage(group),
             Command::Start { target } => {
                 self.check_no_nid_change_running(&target)?;
-                self.plan_start(&target)
+                self.plan_withdrawal_of_stop(&target).map_or_else(|| self.plan_start(&target), Ok)
             }
             Command::Stop { target } => self.plan_stop(&target),
             Command::Clear { target } => self.plan_clear(target),
@@ -284,14 +284,20 @@ impl View<'_> {
     fn plan_takeover(&self) -> CommandPlan {
         // A takeover also confirms that the manager may continue after etcd has lost data.
         let records = if self.state.went_back.is_some() { vec![Record::Resumed] } else { Vec::new() };
+
+        let mut consequences = vec![
+            "all agents will accept operations only from this manager".to_owned(),
+            "targets will be probed on their configured hosts; make sure that no target is active on \
+             any other host"
+                .to_owned(),
+        ];
+        if self.leadership.manages() {
+            consequences.extend(self.consequences_of_stored_stops());
+        }
+
         CommandPlan {
             what: "take over".to_owned(),
-            consequences: vec![
-                "all agents will accept operations only from this manager".to_owned(),
-                "targets will be probed on their configured hosts; make sure that no target is active on \
-                 any other host"
-                    .to_owned(),
-            ],
+            consequences,
             records,
             follow_up: FollowUp::Takeover,
             ..CommandPlan::new(EventKind::Takeover, "cluster")

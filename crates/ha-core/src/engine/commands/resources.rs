@@ -54,6 +54,23 @@ impl View<'_> {
         })
     }
 
+    /// Withdraws the stop of a running resource in observe mode, which refuses any other start. Otherwise a stop from a
+    /// restored backup would unmount the target as soon as the manager acts.
+    pub(super) fn plan_withdrawal_of_stop(&self, target: &str) -> Option<CommandPlan> {
+        let resource = self.config.resources.get(target)?;
+        let group = self.config.groups.get(&resource.group)?;
+        let host = self.resources.running_on(&resource.spec.id)?;
+        if self.leadership.manages() || !self.has_own_stop(group, &resource.spec.id) {
+            return None;
+        }
+
+        Some(CommandPlan {
+            consequences: vec![format!("{target} is running on {host}, and will no longer be stopped")],
+            records: self.flags_for_start(group, resource),
+            ..CommandPlan::new(EventKind::Start, target)
+        })
+    }
+
     /// Returns the records that let a resource and its ancestors run. Starting the root starts the whole
     /// group.
     pub(in crate::engine) fn flags_for_start(&self, group: &Group, resource: &Resource) -> Vec<Record> {

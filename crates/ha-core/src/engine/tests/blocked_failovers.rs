@@ -211,6 +211,58 @@ fn a_target_that_the_configuration_has_lost_during_a_power_cut() {
 }
 
 #[test]
+fn a_target_that_a_reload_has_lost_keeps_its_alert_unless_it_was_stopped() {
+    for is_stopped in [false, true] {
+        let mut harness = Harness::new(two_targets());
+        harness.until("both run", |harness| harness.is_on("a", "h0") && harness.is_on("b", "h1"));
+        if is_stopped {
+            harness.submit(Command::Stop { target: "a".to_owned() }).unwrap();
+            harness.run(MINUTE);
+        }
+
+        let mut config = Box::new(two_targets());
+        config.groups.remove("a");
+        config.resources.remove("a");
+        harness.submit(Command::Reload { config }).unwrap();
+        harness.boot("h0");
+        harness.run(10 * MINUTE);
+        assert_eq!(harness.has_alert(AlertKind::TargetNotInService, "a"), !is_stopped);
+
+        harness.submit(Command::Reload { config: Box::new(two_targets()) }).unwrap();
+        assert!(!harness.has_alert(AlertKind::TargetNotInService, "a"));
+    }
+}
+
+#[test]
+fn a_stop_from_a_restored_backup_is_announced_and_can_be_withdrawn() {
+    let mut harness = Harness::new(two_targets());
+    harness.until("both run", |harness| harness.is_on("a", "h0") && harness.is_on("b", "h1"));
+    for target in ["a", "b"] {
+        harness.submit(Command::Stop { target: target.to_owned() }).unwrap();
+    }
+    harness.run(MINUTE);
+
+    harness.config.settings.manage = Some(false);
+    harness.host("h0").active.insert("a".into());
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.run(MINUTE);
+
+    let mut config = Box::new(two_targets());
+    config.settings.manage = Some(true);
+    let preview = harness.submit_with(Command::Reload { config: config.clone() }, true).unwrap().consequences;
+    assert!(
+        matches!(&preview[..], [only] if only.starts_with("a is running on h0, and will be stopped")),
+        "{preview:?}"
+    );
+
+    assert!(harness.submit(Command::Start { target: "b".to_owned() }).is_err());
+    harness.submit(Command::Start { target: "a".to_owned() }).unwrap();
+    assert!(harness.submit(Command::Reload { config }).unwrap().consequences.is_empty());
+    harness.run(MINUTE);
+    assert!(harness.is_on("a", "h0") && !harness.is_on("b", "h1"));
+}
+
+#[test]
 fn a_target_that_the_configuration_has_lost_together_with_its_hosts() {
     let whole = two_targets();
     let mut harness = Harness::new(whole.clone());

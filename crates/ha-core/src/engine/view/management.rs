@@ -183,6 +183,11 @@ impl View<'_> {
         self.group_flags(&group.id).stopped || self.is_kept_stopped(&group.root) || group.rules.is_stopped()
     }
 
+    /// Returns true if an operator has stopped this member itself, and not just one of its ancestors.
+    pub(crate) fn has_own_stop(&self, group: &Group, member: &ResourceId) -> bool {
+        self.state.stopped.contains(member) || (*member == group.root && self.group_flags(&group.id).stopped)
+    }
+
     pub(crate) fn in_maintenance(&self, host: &HostId) -> bool {
         self.state.maintenance_until.is_some()
             || self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some())

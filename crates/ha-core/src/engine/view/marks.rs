@@ -22,7 +22,7 @@ const MOUNTED: &str = "mounted";
 pub(crate) enum Mark {
     /// The resource has stopped running on a host during the maintenance of that host.
     Unmounted { host: HostId, resource: ResourceId },
-    /// The configuration lacked this target at a manager's start, and nobody has confirmed that.
+    /// The configuration has lost this target, and nobody has confirmed that.
     DroppedTarget(ResourceId),
     /// The resource was stopped before its name left the configuration, and no probe has found it since its return.
     EarlierStop(ResourceId),

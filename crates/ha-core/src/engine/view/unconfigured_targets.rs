@@ -39,9 +39,10 @@ impl View<'_> {
             let name = &definition.spec.id;
             let is_configured = self.resources.running_on(name) == Some(host)
                 || self.resources.same_resource(*id).any(|(_, other)| other.is_configured);
-            if !is_configured {
+            if !is_configured && !is_reported(name.as_str(), &alerts) {
                 let text = format!(
-                    "{name} is mounted on {host}, but is no longer configured, and will not be restarted or failed over"
+                    "{name} is mounted on {host}, but is no longer configured, and will not be restarted or failed \
+                     over; put it back, or unmount it and run `ctool ha clear {name}`"
                 );
                 alerts.push(DetailedAlert::new(
                     AlertKind::TargetNotInService,
@@ -55,8 +56,10 @@ impl View<'_> {
     }
 
     fn dropped_target_alert(&self, reported: &[DetailedAlert]) -> Option<DetailedAlert> {
-        let unmounted: Vec<_> =
-            self.dropped_targets().filter(|name| !is_reported(name.as_str(), reported)).collect();
+        // The alerts for found targets have more specific advice.
+        let found: BTreeSet<_> = self.unconfigured_targets().map(|target| target.name).collect();
+        let is_covered = |name: &str| found.contains(name) || is_reported(name, reported);
+        let unmounted: Vec<_> = self.dropped_targets().filter(|name| !is_covered(name.as_str())).collect();
         let first = unmounted.first()?;
 
         let text = format!(
