@@ -51,12 +51,17 @@ impl View<'_> {
         let mut consequences = Vec::new();
         for group in self.config.groups.values().filter(|group| self.is_managed(&group.id)) {
             for member in group.members.iter().filter(|member| self.has_own_stop(group, member)) {
-                if let Some(host) = self.resources.running_on(member) {
-                    consequences.push(format!(
-                        "{member} is running on {host}, and will be stopped because of an earlier command; to keep it \
-                         running, run `ctool ha start {member}` while `manage` is false"
-                    ));
-                }
+                // Before a takeover the agents refuse this manager, so it has observed nothing.
+                let Some((_, definition)) = self.resources.definition_of(member) else { continue };
+                let state = match self.resources.running_on(member) {
+                    Some(host) => format!("is running on {host}"),
+                    None if definition.candidates.values().all(|observed| observed.is_stopped()) => continue,
+                    None => "may be running".to_owned(),
+                };
+                consequences.push(format!(
+                    "{member} {state}, and will be stopped because of an earlier command; to keep it running, run \
+                     `ctool ha start {member}` while `manage` is false"
+                ));
             }
         }
         consequences

@@ -234,6 +234,32 @@ fn a_target_that_a_reload_has_lost_keeps_its_alert_unless_it_was_stopped() {
 }
 
 #[test]
+fn a_target_that_a_reload_has_lost_during_a_site_shutdown() {
+    let mut state = State::default();
+    state.groups.entry("a".into()).or_default().stopped = true;
+    state.stopped_with_site.insert("a".into());
+    let mut harness = Harness::with(two_targets(), true, state, LostState::No);
+    harness.run(MINUTE);
+
+    let mut config = Box::new(two_targets());
+    config.groups.remove("a");
+    config.resources.remove("a");
+    harness.submit(Command::Reload { config }).unwrap();
+    harness.run(MINUTE);
+    assert!(harness.has_alert(AlertKind::TargetNotInService, "a"));
+}
+
+#[test]
+fn a_takeover_announces_the_stop_of_a_target_that_it_has_not_observed() {
+    let mut state = State::default();
+    state.groups.entry("a".into()).or_default().stopped = true;
+    let mut harness = Harness::with(two_targets(), true, state, LostState::No);
+
+    let preview = harness.submit_with(Command::Takeover, true).unwrap().consequences.join("\n");
+    assert!(preview.contains("a may be running, and will be stopped"), "{preview}");
+}
+
+#[test]
 fn a_stop_from_a_restored_backup_is_announced_and_can_be_withdrawn() {
     let mut harness = Harness::new(two_targets());
     harness.until("both run", |harness| harness.is_on("a", "h0") && harness.is_on("b", "h1"));
