@@ -203,7 +203,12 @@ fn run_long_job(name: &str, shell: &mut Command) -> Result<(Exit, Times)> {
 
 fn shell_command(step: &Step) -> Command {
     let niceness = if step.stage == Stage::Background { "19" } else { "0" };
-    let time_limit = if step.stage == Stage::Long { LONG_JOB_TIME_LIMIT } else { TIME_LIMIT };
+    let time_limit = match step.stage {
+        Stage::Prepare | Stage::Foreground => TIME_LIMIT,
+        // On a slow machine, these steps get little processor time until the foreground has finished.
+        Stage::Background => 2 * TIME_LIMIT,
+        Stage::Long => LONG_JOB_TIME_LIMIT,
+    };
     let mut shell = supervisor::supervised(time_limit);
     shell.args(["nice", "-n", niceness, "bash", "-euo", "pipefail", "-c", &step.script]);
 
