@@ -4,6 +4,7 @@ use harness::ha::CLIENT;
 use harness::json;
 
 use super::support::*;
+use crate::problems::{AlertKind, Alerts};
 
 const FOUR_TARGETS: [(&str, &[&str]); 4] =
     [("MGT", ON_H0), ("MDT0000", ON_H1), ("MDT0001", ON_H0), ("OST0000", ON_H1)];
@@ -78,6 +79,45 @@ fn nids_are_not_changed_while_the_host_of_the_mgs_has_another_mount() {
     );
     assert_eq!(cluster.site().mounted().len(), 2);
     cluster.run_client("fs nids fs --no-hsm --yes --force --writeconf --dry-run");
+}
+
+#[test]
+fn targets_that_a_failed_command_leaves_stopped_have_an_alert() {
+    let (mut cluster, [_, ost]) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    cluster.site().fail_at(&ost.serial, "before-tunefs");
+    refused(&cluster, "fs nids fs --writeconf --no-hsm --yes");
+    cluster.kill_manager();
+    cluster.start_manager();
+    for target in ["fs-MDT0000", "fs-OST0000"] {
+        crate::problems::wait_alert(&cluster, target, AlertKind::GroupDown);
+    }
+
+    cluster.settle();
+    cluster.run_client("fs stop fs --no-hsm --yes");
+    cluster.wait("the alerts clear", |status| {
+        ["fs-MDT0000", "fs-OST0000"].iter().all(|target| !status.has_alert(target, AlertKind::GroupDown))
+    });
+}
+
+#[test]
+fn a_stored_command_is_announced_and_can_be_cancelled_in_observe_mode() {
+    let (mut cluster, _) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let file = cluster.directory().join("ha.d/fs.yaml");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
+    let command = begin(&cluster, "file-systems/fs/nids");
+    wait_nid_request(&cluster, command, "h0", "10.9.9.1@tcp");
+
+    let managed = std::fs::read_to_string(cluster.configuration()).unwrap();
+    std::fs::write(cluster.configuration(), managed.replacen("cluster:\n", "cluster:\n  manage: false\n", 1))
+        .unwrap();
+    cluster.run_client("reload -y");
+    std::fs::write(cluster.configuration(), managed).unwrap();
+
+    let advice = format!("ctool job cancel {command}");
+    assert!(cluster.run_client("reload --dry-run").contains(&advice));
+    cluster.run_client(&format!("command {command} cancel"));
+    assert!(outcome(&mut cluster, command).is_err());
+    assert!(!cluster.run_client("reload --dry-run").contains(&advice));
 }
 
 #[test]

@@ -143,7 +143,11 @@ impl Daemons {
     /// Sends a query on a connection that an earlier request has opened. A command always gets a new one: if the
     /// daemon had just closed the old one, nobody could tell whether the command was executed.
     async fn try_open_connection(&self, request: &RepeatableRequest<'_>) -> Option<Response<Incoming>> {
-        let daemon = self.last_active().filter(|_| request.method == Method::GET)?;
+        if request.method != Method::GET {
+            return None;
+        }
+
+        let daemon = self.last_active()?;
         let connection = self.pool.take(&daemon)?;
         match self.send_to(&daemon, connection, request).await {
             Delivery::Response(response) if response.status() != StatusCode::SERVICE_UNAVAILABLE => {

@@ -25,7 +25,7 @@ impl View<'_> {
         let scratch = self.scratch_engine_with(now, new);
         let after = scratch.view();
         if !self.may_act() && after.may_act() {
-            consequences.extend(self.consequences_of_stored_stops());
+            consequences.extend(self.consequences_of_stored_commands());
         }
         for group in self.config.groups.values() {
             consequences.extend(self.consequences_of_removal(group, &after));
@@ -45,10 +45,17 @@ impl View<'_> {
         consequences
     }
 
-    /// Describes the stops that take effect when the manager begins to act. After the restore of a backup, they can be
+    /// Describes the jobs and stops that take effect when the manager begins to act. After the restore of a backup, they can be
     /// long outdated.
-    pub(super) fn consequences_of_stored_stops(&self) -> Vec<String> {
+    pub(super) fn consequences_of_stored_commands(&self) -> Vec<String> {
         let mut consequences = Vec::new();
+        for (id, command) in self.state.commands.iter().filter(|(id, _)| self.jobs.get(id).is_some()) {
+            consequences.push(format!(
+                "command {id} ({}) will continue; if it is outdated, run `ctool job cancel {id}` while `manage` is false",
+                command.what
+            ));
+        }
+
         for group in self.config.groups.values().filter(|group| self.is_managed(&group.id)) {
             for member in group.members.iter().filter(|member| self.has_own_stop(group, member)) {
                 // Before a takeover the agents refuse this manager, so it has observed nothing.

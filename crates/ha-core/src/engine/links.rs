@@ -364,7 +364,7 @@ impl Engine {
         started: &[ResourceSpec],
     ) {
         self.add_candidates_for_started(id, started);
-        self.reread_nids_of(now, id);
+        self.read_nids_before_starts(now, id);
 
         self.note_outage_before_return(now);
         self.record_registration(now, id, link);

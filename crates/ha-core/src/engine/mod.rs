@@ -61,6 +61,7 @@ mod stops;
 mod succession;
 mod timers;
 mod unconfigured_targets;
+mod unintended_stops;
 mod view;
 
 #[cfg(test)]

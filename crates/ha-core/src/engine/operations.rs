@@ -334,6 +334,9 @@ impl Engine {
         self.resources.observe(definition, host, observation, now);
 
         self.settle_earlier_stop(definition);
+        if !was_running && matches!(state, ObservedState::Running { .. }) {
+            self.mark_if_found_despite_stop(definition);
+        }
         self.schedule_probe(now, definition, host);
         self.cancel_required_fencing_if_resolved(now, definition, host);
         self.drop_former_candidate_if_stopped(now, definition, host);

@@ -27,6 +27,8 @@ use super::timers::Timer;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Events within this time lead to one round of queries.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
+/// How long starts wait for the NIDs of a host that has just connected. An `lctl` that hangs must not keep targets down.
+const FIRST_READING_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Engine {
     fn checks_service_nodes(&self) -> bool {
@@ -48,8 +50,24 @@ impl Engine {
         self.schedule_service_nodes(now);
     }
 
-    /// Schedules a read of a host's NIDs. A host that has just connected may have booted with different NIDs.
-    pub(super) fn reread_nids_of(&mut self, now: Now, host: &HostId) {
+    /// Call this when a host has connected, because it may have booted with different NIDs.
+    pub(super) fn read_nids_before_starts(&mut self, now: Now, host: &HostId) {
+        if self.checks_service_nodes() && !self.state.service_nodes.is_empty() {
+            self.nids.await_host(host.clone(), now.mono + FIRST_READING_TIMEOUT);
+        }
+        self.reread_nids_of(now, host);
+    }
+
+    /// Returns true if the start of a group must wait, because the NIDs of its destination may exclude that host.
+    pub(super) fn wait_for_nids(&mut self, now: Now, group: &Group, host: &HostId) -> bool {
+        let Some(until) = self.nids.awaited_until(host).filter(|until| now.mono < *until) else {
+            return false;
+        };
+        self.reconcile_no_later_than(group, until);
+        true
+    }
+
+    fn reread_nids_of(&mut self, now: Now, host: &HostId) {
         self.nids.make_due(&NidSource::Host(host.clone()));
         self.schedule_service_nodes(now);
     }
@@ -93,6 +111,10 @@ impl Engine {
         if self.nids.is_outdated() {
             self.exclude_non_service_nodes();
         }
+        for host in self.nids.take_answered_hosts() {
+            self.groups.mark_groups_of_host(&host);
+        }
+
         for (source, host, query) in self.service_node_queries() {
             let last = self.nids.last_queried(&source);
             if last.is_none_or(|last| now.mono.since(last) >= REFRESH_INTERVAL)

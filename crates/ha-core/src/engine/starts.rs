@@ -114,9 +114,12 @@ impl Engine {
         if self.wait_for_retry(pass, &group.root, destination) {
             return if has_failed { Phase::Failed } else { Phase::Planned };
         }
-        // The start waits for a limited time for the resources that must start earlier, and for the clones
-        // that the group prefers.
-        if self.wait_for_predecessor(pass, &group.root) || self.wait_for_clone(pass, destination) {
+        // The start waits for a limited time for the resources that must start earlier, for the clones
+        // that the group prefers, and for the NIDs of the destination.
+        if self.wait_for_predecessor(pass, &group.root)
+            || self.wait_for_clone(pass, destination)
+            || self.wait_for_nids(now, group, destination)
+        {
             return Phase::Planned;
         }
 

@@ -145,7 +145,7 @@ impl Invocation<'_> {
             }
         };
         // `server_show_options` prints these flags.
-        let flags = ["nosvc", "noscrub"].into_iter().filter(|flag| self.options.contains(flag));
+        let flags = ["nosvc", "nomgs", "noscrub"].into_iter().filter(|flag| self.options.contains(flag));
         let flags: String = flags.flat_map(|flag| [",", flag]).collect();
         let place = if is_mgs { "mgs".to_owned() } else { format!("mgsnode={}", mgs_nodes.join(":")) };
         let osd = if is_dataset(serial) { "zfs" } else { "ldiskfs" };

@@ -62,8 +62,7 @@ impl View<'_> {
         // The command also loads the files, which may have lost a target since the last reload.
         let configured = self.config.file_systems.get(system).into_iter().flat_map(|old| &old.targets);
         let registered = configured
-            .filter(|target| !self.groups.is_not_in_service(&target.resource))
-            .filter(|target| !self.groups.is_held_by_job(&target.resource.as_str().into()))
+            .filter(|target| !plan::is_new(target, self.state))
             .map(|target| target.name.clone())
             .filter(|name| !self.state.retired.contains(name));
 
@@ -129,7 +128,11 @@ impl View<'_> {
         command: CommandId,
         steering: Steering,
     ) -> Result<CommandPlan, Denial> {
-        self.require_acting()?;
+        // A restored backup can contain a command that has long finished, and that must not continue.
+        let is_cancelled_while_observing = steering == Steering::Cancel && !self.leadership.manages();
+        if !is_cancelled_while_observing {
+            self.require_acting()?;
+        }
         let Some(stored) = self.state.commands.get(&command) else {
             return not_found(format!(
                 "Command {command} does not exist, or is too old to be in the history."

@@ -292,7 +292,7 @@ impl View<'_> {
                 .to_owned(),
         ];
         if self.leadership.manages() {
-            consequences.extend(self.consequences_of_stored_stops());
+            consequences.extend(self.consequences_of_stored_commands());
         }
 
         CommandPlan {

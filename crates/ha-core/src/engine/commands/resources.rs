@@ -135,7 +135,8 @@ impl View<'_> {
             .is_some_and(|(_, one)| one.candidates.values().any(|observed| observed.may_be_active()));
         Ok(CommandPlan {
             consequences: vec![consequence],
-            records: [vec![record], self.renew_earlier_stops(&group)].concat(),
+            records: [vec![record], self.renew_earlier_stops(&group), self.confirm_stops(&resource.spec.id)]
+                .concat(),
             goal: Goal::Down { group, resource: resource.spec.id.clone(), was_located },
             ..CommandPlan::new(EventKind::Stop, target)
         })

@@ -115,7 +115,8 @@ impl Engine {
     fn keep_stopped(&mut self, context: &JobContext, resource: &ResourceId) -> Result<bool, JobHalt> {
         let group = self.group_for_job(resource)?;
         let flags = self.view().group_flags(&group);
-        for record in self.view().renew_earlier_stops(&group) {
+        for record in [self.view().renew_earlier_stops(&group), self.view().confirm_stops(resource)].concat()
+        {
             self.state.record(record);
         }
 

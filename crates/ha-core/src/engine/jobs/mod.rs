@@ -100,6 +100,7 @@ impl Engine {
             let progress = self.follow_command(now, id);
             if !matches!(progress, Progress::Running { .. }) {
                 self.jobs.close(id);
+                self.mark_missed_starts(id);
             }
             self.set_progress(id, progress);
         }

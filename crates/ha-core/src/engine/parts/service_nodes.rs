@@ -32,10 +32,19 @@ struct UnregisteredTargets {
     confirmed: BTreeSet<String>,
 }
 
+/// The first reading of a host's NIDs after the host has connected.
+#[derive(Debug, Clone, Copy)]
+struct FirstReading {
+    deadline: Mono,
+    is_answered: bool,
+}
+
 /// The data on service nodes that is not stored.
 #[derive(Debug, Default)]
 pub(crate) struct Nids {
     of_hosts: BTreeMap<HostId, Vec<String>>,
+    /// The readings that `excluded` does not reflect yet.
+    first_readings: BTreeMap<HostId, FirstReading>,
     /// When each source was queried last. A source without an entry is due.
     queried: BTreeMap<NidSource, Mono>,
     /// NIDs have changed since `excluded` was computed.
@@ -53,6 +62,11 @@ impl Nids {
 
     pub(crate) fn last_queried(&self, source: &NidSource) -> Option<Mono> {
         self.queried.get(source).copied()
+    }
+
+    /// Returns until when starts on a host wait for its NIDs.
+    pub(crate) fn awaited_until(&self, host: &HostId) -> Option<Mono> {
+        self.first_readings.get(host).map(|reading| reading.deadline)
     }
 
     pub(crate) fn is_outdated(&self) -> bool {
@@ -74,6 +88,7 @@ impl Nids {
     /// Forgets removed hosts, and makes the next poll read all NIDs again.
     pub(crate) fn configure(&mut self, config: &Config) {
         self.of_hosts.retain(|host, _| config.hosts.contains_key(host));
+        self.first_readings.retain(|host, _| config.hosts.contains_key(host));
         self.unregistered.retain(|system, _| config.file_systems.contains_key(system));
         self.queried.clear();
     }
@@ -86,8 +101,24 @@ impl Nids {
         self.queried.remove(source);
     }
 
+    pub(crate) fn await_host(&mut self, host: HostId, deadline: Mono) {
+        self.first_readings.insert(host, FirstReading { deadline, is_answered: false });
+    }
+
+    /// Ends the wait for the hosts that have answered, and returns them.
+    pub(crate) fn take_answered_hosts(&mut self) -> Vec<HostId> {
+        let answered = self.first_readings.iter().filter(|(_, reading)| reading.is_answered);
+        let hosts = answered.map(|(host, _)| host.clone()).collect();
+        self.first_readings.retain(|_, reading| !reading.is_answered);
+        hosts
+    }
+
     /// Stores the NIDs of a host, unless the list is empty.
     pub(crate) fn host_answered(&mut self, host: HostId, nids: Vec<String>) {
+        if let Some(reading) = self.first_readings.get_mut(&host) {
+            reading.is_answered = true;
+            self.is_outdated = true;
+        }
         if !nids.is_empty() && self.of_hosts.get(&host) != Some(&nids) {
             self.of_hosts.insert(host, nids);
             self.is_outdated = true;

@@ -289,6 +289,32 @@ fn a_stop_from_a_restored_backup_is_announced_and_can_be_withdrawn() {
 }
 
 #[test]
+fn a_target_that_an_old_stop_unmounts_has_an_alert_until_an_operator_decides() {
+    let stop = |target: &str| Command::Stop { target: target.to_owned() };
+    for decision in [stop("a"), Command::Start { target: "a".to_owned() }] {
+        let mut harness = Harness::new(two_targets());
+        harness.until("both run", |harness| harness.is_on("a", "h0") && harness.is_on("b", "h1"));
+        harness.submit(stop("a")).unwrap();
+        harness.submit(stop("b")).unwrap();
+        harness.run(MINUTE);
+
+        harness.host("h0").active.insert("a".into());
+        for _ in 0..2 {
+            harness.restart(harness.stored.clone(), LostState::No);
+            harness.run(MINUTE);
+            assert!(harness.has_alert(AlertKind::GroupDown, "a") && !harness.is_on("a", "h0"));
+            assert!(!harness.has_alert(AlertKind::GroupDown, "b"));
+        }
+
+        for command in [decision, stop("a")] {
+            harness.submit(command).unwrap();
+            harness.run(MINUTE);
+            assert!(!harness.has_alert(AlertKind::GroupDown, "a"));
+        }
+    }
+}
+
+#[test]
 fn a_target_that_the_configuration_has_lost_together_with_its_hosts() {
     let whole = two_targets();
     let mut harness = Harness::new(whole.clone());

@@ -37,7 +37,9 @@ pub(super) struct MockHost {
     pub(super) refuses: bool,
     /// The agent's protocol version.
     pub(super) version: u32,
-    /// The answer to every query.
+    /// The output of `lctl list_nids`.
+    pub(super) nids: Option<&'static str>,
+    /// The answer to every other query.
     pub(super) protection: ProtectionReport,
     pub(super) boot: u64,
     /// Counts the restarts of the agent.
@@ -91,6 +93,7 @@ impl MockHost {
             failing_probes: BTreeSet::new(),
             version: 1,
             protection: ProtectionReport::default(),
+            nids: None,
             boot: 1,
             run: 1,
             last_hello: None,
@@ -231,7 +234,13 @@ impl MockHost {
             finished.outcome
         };
         if operation.action == Action::Query {
-            let reason = serde_json::to_string(&self.protection).unwrap();
+            let lists_nids = operation.resource.parameters.values().any(|task| task.contains("list_nids"));
+            let reason = match self.nids {
+                Some(nids) if lists_nids => {
+                    serde_json::json!({"code": 0, "output": nids, "errors": ""}).to_string()
+                }
+                _ => serde_json::to_string(&self.protection).unwrap(),
+            };
             return Some(FromAgent::Finished(Finished { outcome: Outcome::Exited(0), reason, ..finished }));
         }
         let unique = Vec::from_iter(self.facts.get(&finished.resource).map(ToString::to_string));

@@ -53,6 +53,17 @@ fn stored_service_nodes_decide_the_failover_of_the_mgs_itself() {
 }
 
 #[test]
+fn a_target_does_not_return_to_a_host_that_has_booted_with_a_wrong_nid() {
+    let mut harness = registered_at(&["10.0.0.1@tcp", "10.0.0.2@tcp"], "h0, h1");
+    harness.crash("h0");
+    harness.boot("h0");
+    harness.host("h0").nids = Some("10.9.9.9@tcp");
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.run(MINUTE);
+    assert_eq!(starts(&harness), ["h0", "h1"]);
+}
+
+#[test]
 fn without_another_service_node_the_target_stays_down_with_an_alert() {
     let mut harness = registered_at(&["10.0.0.1@tcp"], "h0, h1");
     harness.crash("h0");

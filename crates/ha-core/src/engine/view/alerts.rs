@@ -400,7 +400,7 @@ impl View<'_> {
     }
 
     /// Returns the alert for a group that is frozen, has failed, or has a reason to wait. A group without
-    /// such a reason gets none, even if it is stopped.
+    /// such a reason gets none, unless a stop of its targets is probably unintended.
     fn group_alert(&self, now: Now, id: &GroupId, group: &GroupEntry) -> Option<DetailedAlert> {
         // A group may have failed on every available host, while its other hosts are unavailable. Its phase
         // is then not `Failed`, and the manager keeps retrying it. But the group is down, so it gets the same
@@ -428,7 +428,7 @@ impl View<'_> {
             // A start that the disk's multi-mount protection has refused has its own alert.
             Phase::Failed if self.has_disk_refusal(id) => return None,
             Phase::Failed => AlertKind::GroupFailed,
-            _ if group.waits_for.is_empty() => return None,
+            _ if group.waits_for.is_empty() => return self.unintended_stop_alert(id, group),
             Phase::Unknown | Phase::Stopped => AlertKind::GroupDown,
             _ => AlertKind::GroupWaiting,
         };
@@ -442,6 +442,12 @@ impl View<'_> {
             DetailedAlert::new(kind, id.as_str(), self.describe_waits(id), group.since)
                 .with_suggestion(command),
         )
+    }
+
+    fn unintended_stop_alert(&self, id: &GroupId, entry: &GroupEntry) -> Option<DetailedAlert> {
+        let members = &self.config.groups.get(id)?.members;
+        let text = members.iter().find_map(|member| self.describe_unintended_stop(member))?;
+        Some(DetailedAlert::new(AlertKind::GroupDown, id.as_str(), text, entry.since))
     }
 
     /// Describes a stopped target or a failed member of a group.

@@ -9,11 +9,14 @@ use coordinatool_ha_model::state::Record;
 
 use super::View;
 use crate::engine::unconfigured_targets::{Evidence, UnconfiguredTarget};
+use crate::engine::unintended_stops::StopDoubt;
 
 const UNMOUNTED: &str = "unmounted";
 const DROPPED_TARGET: &str = "dropped-target";
 const EARLIER_STOP: &str = "earlier-stop";
 const UNCONFIGURED: &str = "unconfigured";
+const START_MISSED: &str = "start-missed";
+const FOUND_MOUNTED: &str = "found-mounted";
 const REGISTERED: &str = "registered";
 const ERASED: &str = "erased";
 const MOUNTED: &str = "mounted";
@@ -28,6 +31,8 @@ pub(crate) enum Mark {
     EarlierStop(ResourceId),
     /// Lustre has shown a target that the configuration lacks.
     Unconfigured(UnconfiguredTarget),
+    /// The latest stop of this target may no longer be wanted.
+    UnintendedStop { target: ResourceId, doubt: StopDoubt },
 }
 
 impl Mark {
@@ -36,6 +41,10 @@ impl Mark {
             Self::Unmounted { host, resource } => format!("\t{UNMOUNTED}\t{host}\t{resource}").into(),
             Self::DroppedTarget(target) => format!("\t{DROPPED_TARGET}\t{target}").into(),
             Self::EarlierStop(resource) => format!("\t{EARLIER_STOP}\t{resource}").into(),
+            Self::UnintendedStop { target, doubt } => match doubt {
+                StopDoubt::StartMissed => format!("\t{START_MISSED}\t{target}").into(),
+                StopDoubt::FoundMounted => format!("\t{FOUND_MOUNTED}\t{target}").into(),
+            },
             Self::Unconfigured(UnconfiguredTarget { name, evidence, since }) => {
                 let evidence = match evidence {
                     Evidence::Registered => REGISTERED.to_owned(),
@@ -55,6 +64,8 @@ impl Mark {
             }
             [DROPPED_TARGET, target] => Some(Self::DroppedTarget(target.into())),
             [EARLIER_STOP, resource] => Some(Self::EarlierStop(resource.into())),
+            [START_MISSED, target] => Some(StopDoubt::StartMissed.mark(&target.into())),
+            [FOUND_MOUNTED, target] => Some(StopDoubt::FoundMounted.mark(&target.into())),
             [UNCONFIGURED, name, since, ref evidence @ ..] => {
                 let evidence = match *evidence {
                     [REGISTERED] => Evidence::Registered,
@@ -123,6 +134,8 @@ mod tests {
         for (stored, mark) in [
             ("\tunmounted\th1\ttank", Mark::Unmounted { host: "h1".into(), resource: "tank".into() }),
             ("\tdropped-target\tost0", Mark::DroppedTarget("ost0".into())),
+            ("\tstart-missed\tost0", StopDoubt::StartMissed.mark(&"ost0".into())),
+            ("\tfound-mounted\tost0", StopDoubt::FoundMounted.mark(&"ost0".into())),
             ("\tearlier-stop\tost0", Mark::EarlierStop("ost0".into())),
             ("\tunconfigured\ta-OST0000\t7\tregistered", unconfigured(Evidence::Registered)),
             ("\tunconfigured\ta-OST0000\t7\terased", unconfigured(Evidence::Erased)),

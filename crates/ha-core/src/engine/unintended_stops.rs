@@ -1,0 +1,118 @@
+//! Finds targets that are kept stopped although their administrator probably expects them to run.
+//!
+//! A stop by an operator raises no alert. But a command can fail before it lifts the stop, and a restored backup can
+//! bring an old stop back. The manager still applies such a stop, because a start could disturb a repair. It raises an
+//! alert until an operator starts the target or repeats the stop.
+
+use coordinatool_ha_api::ids::{CommandId, ResourceId};
+use coordinatool_ha_model::command::Goal;
+use coordinatool_ha_model::jobs::job::JobGoal;
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::storage;
+
+use super::machine::Engine;
+use super::parts::resources::DefinitionId;
+use super::view::View;
+use super::view::marks::Mark;
+
+/// Why a stop is probably unintended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopDoubt {
+    /// A command that should have started the target has failed or was cancelled.
+    StartMissed,
+    /// The target was found mounted after the stop.
+    FoundMounted,
+}
+
+impl StopDoubt {
+    const ALL: [Self; 2] = [Self::StartMissed, Self::FoundMounted];
+
+    pub(crate) fn mark(self, target: &ResourceId) -> Mark {
+        Mark::UnintendedStop { target: target.clone(), doubt: self }
+    }
+}
+
+impl View<'_> {
+    /// Describes the outage of a target whose stop is probably unintended.
+    pub(super) fn describe_unintended_stop(&self, target: &ResourceId) -> Option<String> {
+        if !self.is_stopped_target(target) || self.resources.running_on(target).is_some() {
+            return None;
+        }
+
+        let cause = match self.stop_doubts(target).next()? {
+            StopDoubt::StartMissed => "a command has ended before starting it (see `ctool job list`)",
+            StopDoubt::FoundMounted => "it was found mounted while an earlier stop was still in force",
+        };
+        Some(format!(
+            "{target} is stopped, because {cause}; start it, or confirm with `ctool ha stop {target}`"
+        ))
+    }
+
+    /// Returns the records with which a new stop of a resource confirms the stops of it and its dependents. A start
+    /// leaves the marks in place, because they have no effect until the next stop removes them.
+    pub(super) fn confirm_stops(&self, stopped: &ResourceId) -> Vec<Record> {
+        let group = self.config.resources.get(stopped).and_then(|one| self.config.groups.get(&one.group));
+        let members = group.into_iter().flat_map(|group| &group.members);
+        let covered = members.filter(|member| self.with_ancestors(member).any(|name| name == stopped));
+        covered
+            .flat_map(|member| self.stop_doubts(member).map(|doubt| doubt.mark(member).removal()))
+            .collect()
+    }
+
+    fn stop_doubts(&self, target: &ResourceId) -> impl Iterator<Item = StopDoubt> {
+        StopDoubt::ALL.into_iter().filter(|doubt| self.has_mark(&doubt.mark(target)))
+    }
+
+    fn is_stopped_target(&self, id: &ResourceId) -> bool {
+        let Some(resource) = self.config.resources.get(id) else { return false };
+        let has_stop = self.state.groups.get(&resource.group).is_some_and(|flags| flags.stopped)
+            || self.with_ancestors(id).any(|name| self.state.stopped.contains(name));
+        has_stop && storage::is_target(&resource.spec)
+    }
+}
+
+impl Engine {
+    /// Call this when a command with jobs has ended.
+    pub(super) fn mark_missed_starts(&mut self, command: CommandId) {
+        let view = self.view();
+        let mut missed = Vec::new();
+        for job in self.state.jobs.get(&command).into_iter().flat_map(|all| &all.jobs) {
+            let JobGoal::Running(resource) = &job.goal else { continue };
+            if job.is_done() {
+                continue;
+            }
+
+            // The targets of `ha.yaml` have no jobs of their own, and start with their pool.
+            missed.push(resource.clone());
+            let members =
+                self.config.groups.get(resource.as_str()).into_iter().flat_map(|group| &group.members);
+            missed.extend(members.filter(|member| !view.is_kept_stopped(member)).cloned());
+        }
+        missed.iter().for_each(|target| self.doubt_stop(target, StopDoubt::StartMissed));
+    }
+
+    /// Call this when a probe finds a resource running that was not known to run.
+    pub(super) fn mark_if_found_despite_stop(&mut self, definition: DefinitionId) {
+        let view = self.view();
+        let Some(id) = self.resources.get(&definition).map(|entry| entry.spec.id.clone()) else { return };
+        let Some(group) = view.group_of(definition) else { return };
+        if !view.is_stopped_target(&id) {
+            return;
+        }
+
+        // An operator may mount an unmanaged target at will. A stop that is still in progress is certainly wanted.
+        let mut goals = self.commands.goals().values().chain(self.state.goals.values());
+        let is_stopping =
+            goals.any(|goal| matches!(goal, Goal::Down { group: stopped, .. } if *stopped == group));
+        if view.is_managed(&group) && !is_stopping {
+            self.doubt_stop(&id, StopDoubt::FoundMounted);
+        }
+    }
+
+    fn doubt_stop(&mut self, target: &ResourceId, doubt: StopDoubt) {
+        let mark = doubt.mark(target);
+        if self.view().is_stopped_target(target) && !self.view().has_mark(&mark) {
+            self.state.record(mark.addition());
+        }
+    }
+}
