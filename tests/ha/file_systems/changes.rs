@@ -88,6 +88,8 @@ fn targets_that_a_failed_command_leaves_stopped_have_an_alert() {
     refused(&cluster, "fs nids fs --writeconf --no-hsm --yes");
     cluster.kill_manager();
     cluster.start_manager();
+    cluster.run_client(SITE_SHUTDOWN);
+    cluster.run_client("site start --no-hsm");
     for target in ["fs-MDT0000", "fs-OST0000"] {
         crate::problems::wait_alert(&cluster, target, AlertKind::GroupDown);
     }

@@ -7,6 +7,8 @@ use harness::{Value, json, poll, wait_limit};
 
 pub const ON_H0: &[&str] = &["h0", "h1"];
 pub const ON_H1: &[&str] = &["h1", "h0"];
+/// Stops all targets, but leaves both hosts on.
+pub const SITE_SHUTDOWN: &str = "site shutdown --no-hsm --yes --except h0 --except h1";
 
 /// Returns two hosts with timeouts so long that neither is declared lost during a test.
 pub fn slow_detection() -> Shape {

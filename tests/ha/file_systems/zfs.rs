@@ -392,3 +392,25 @@ fn an_imported_file_system_stops_starts_and_gets_new_nids() {
     cluster.mount_client("fs");
     assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
 }
+
+#[test]
+fn a_site_start_completes_a_pool_that_was_partly_started() {
+    let (mut cluster, disks) = with_disks::<2>(slow_detection());
+    let targets =
+        [("MDT0000", "tank/m"), ("OST0000", "tank/a"), ("OST0001", "tank/b"), ("OST0002", "tank/c")];
+    write(&cluster, &pool("tank", ON_H0, &MIRROR, &disks), &targets);
+    cluster.run_client("fs create fs --yes");
+
+    // The stops of an operator stay in force, whether they precede or follow the shutdown.
+    cluster.run_client("stop fs-OST0001 --yes");
+    cluster.run_client(SITE_SHUTDOWN);
+    cluster.run_client("start fs-MDT0000");
+    cluster.run_client("stop fs-OST0002 --yes");
+    cluster.kill_manager();
+    cluster.start_manager();
+    cluster.wait_connected();
+
+    cluster.run_client("site start --no-hsm");
+    let mounted = cluster.site().mounted();
+    assert_eq!(Vec::from_iter(mounted.keys().filter(|name| name.contains("OST"))), ["fs-OST0000"]);
+}

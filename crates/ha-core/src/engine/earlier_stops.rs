@@ -39,7 +39,7 @@ impl Engine {
         marks.iter().for_each(|mark| self.state.record(mark.addition()));
     }
 
-    fn has_own_stop(&self, resource: &Resource) -> bool {
+    pub(super) fn has_own_stop(&self, resource: &Resource) -> bool {
         let is_stopped_root = resource.parent.is_none() && self.view().group_flags(&resource.group).stopped;
         is_stopped_root || self.state.stopped.contains(&resource.spec.id)
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::config::{Config, Resource, with_ancestors};
+use coordinatool_ha_model::jobs::plan::starts_with_site;
 use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_ha_model::state::record::GroupFlags;
 use coordinatool_ha_model::state::{JobRecord, Record};
@@ -22,6 +23,7 @@ struct FormerResource {
     group: GroupId,
     /// `stopped` is also set if only this resource or an ancestor is stopped.
     flags: GroupFlags,
+    starts_with_site: bool,
 }
 
 impl Engine {
@@ -32,16 +34,16 @@ impl Engine {
         former.extend(self.decisions_about_unconfigured_names());
         self.keep_marks_of_unmounted_resources(old_config);
 
-        let stopped_with_site = self.state.stopped_with_site.clone();
         for old in former {
             if let Some(new) = self.successor_of(&old).cloned() {
-                let was_stopped = self.view().group_flags(&new.group).stopped;
+                let was_stopped = self.has_own_stop(&new);
                 self.apply_decisions(&old.flags, &new);
 
                 // `ctool site start` ends only the stops of `ctool site shutdown`.
-                let has_inherited_stop = !was_stopped && self.view().group_flags(&new.group).stopped;
-                if has_inherited_stop && stopped_with_site.contains(&old.group) {
-                    self.state.record(Record::Job(JobRecord::StoppedWithSite { group: new.group }));
+                let has_inherited_stop = !was_stopped && self.has_own_stop(&new);
+                if has_inherited_stop && old.starts_with_site {
+                    let group = new.spec.id.as_str().into();
+                    self.state.record(Record::Job(JobRecord::StoppedWithSite { group }));
                 }
             } else {
                 // A stop would keep an unrelated target down, or even unmount it.
@@ -94,6 +96,7 @@ impl Engine {
                     hosts,
                     group: resource.group.clone(),
                     flags,
+                    starts_with_site: starts_with_site(&resource.spec.id, config, &self.state),
                 });
             }
         }
@@ -127,7 +130,8 @@ impl Engine {
         let stored = self.state.candidates.values().flatten().filter(|(_, stored)| stored.spec.id == *name);
         let (_, first) = stored.clone().next()?;
         let hosts = stored.map(|(host, _)| host.clone()).collect();
-        Some(FormerResource { spec: (*first.spec).clone(), hosts, group, flags })
+        let starts_with_site = self.state.stopped_with_site.contains(&group);
+        Some(FormerResource { spec: (*first.spec).clone(), hosts, group, flags, starts_with_site })
     }
 
     fn decisions(&self, group: &GroupId, is_resource_stopped: bool) -> Option<GroupFlags> {

@@ -52,14 +52,16 @@ pub(super) fn has_target(config: &Config, name: &str) -> bool {
 impl View<'_> {
     /// Returns the resources that are down on purpose: stopped by an operator, retired, or not yet formatted.
     pub(super) fn resources_out_of_use(&self) -> BTreeSet<ResourceId> {
-        // `ctool site start` would skip a lost group, and report success.
-        let groups =
-            self.config.groups.values().filter(|group| !self.state.stopped_with_site.contains(&group.id));
-        let members = groups.flat_map(|group| {
+        let members = self.config.groups.values().flat_map(|group| {
             let is_group_out = self.is_stopped_by_operator(group) || self.groups.is_held_by_job(&group.id);
             group.members.iter().filter(move |member| is_group_out || self.is_kept_stopped(member))
         });
-        members.filter(|member| self.resources.running_on(member).is_none()).cloned().collect()
+
+        // `ctool site start` would skip a lost target, and report success.
+        members
+            .filter(|member| self.resources.running_on(member).is_none() && !self.starts_with_site(member))
+            .cloned()
+            .collect()
     }
 
     /// Returns the marks that an operator removes by naming a target or its file system, with their targets.

@@ -51,10 +51,23 @@ impl View<'_> {
     /// Returns the records with which a new stop of a resource confirms the stops of it and its dependents. A start
     /// leaves the marks in place, because they have no effect until the next stop removes them.
     pub(super) fn confirm_stops(&self, stopped: &ResourceId) -> Vec<Record> {
+        self.confirm_stops_in_group(stopped, |member| self.with_ancestors(member).any(|name| name == stopped))
+    }
+
+    /// A site shutdown says nothing about the stops that `ctool site start` will leave in force.
+    pub(super) fn confirm_stops_with_site(&self, root: &ResourceId) -> Vec<Record> {
+        self.confirm_stops_in_group(root, |member| self.starts_with_site(member))
+    }
+
+    fn confirm_stops_in_group(
+        &self,
+        stopped: &ResourceId,
+        is_covered: impl Fn(&ResourceId) -> bool,
+    ) -> Vec<Record> {
         let group = self.config.resources.get(stopped).and_then(|one| self.config.groups.get(&one.group));
         let members = group.into_iter().flat_map(|group| &group.members);
-        let covered = members.filter(|member| self.with_ancestors(member).any(|name| name == stopped));
-        covered
+        members
+            .filter(|member| is_covered(member))
             .flat_map(|member| self.stop_doubts(member).map(|doubt| doubt.mark(member).removal()))
             .collect()
     }

@@ -107,12 +107,7 @@ impl State {
             // The decisions of operators.
             Record::GroupFlags { group, flags } => self.set_group_flags(group, flags),
             Record::HostFlags { host, flags } => self.set_host_flags(host, flags),
-            Record::ResourceStopped { resource, stopped: true } => {
-                self.stopped.insert(resource.clone());
-            }
-            Record::ResourceStopped { resource, stopped: false } => {
-                self.stopped.remove(resource);
-            }
+            Record::ResourceStopped { resource, stopped } => self.set_resource_stopped(resource, *stopped),
             Record::Maintenance { until } => self.maintenance_until = *until,
 
             // Commands and the history.
@@ -159,6 +154,15 @@ impl State {
             self.stopped_with_site.remove(group);
         }
         set_unless_default(&mut self.groups, group, flags);
+    }
+
+    fn set_resource_stopped(&mut self, resource: &ResourceId, is_stopped: bool) {
+        self.stopped_with_site.remove(resource.as_str());
+        if is_stopped {
+            self.stopped.insert(resource.clone());
+        } else {
+            self.stopped.remove(resource);
+        }
     }
 
     fn set_host_flags(&mut self, host: &HostId, flags: &HostFlags) {

@@ -130,10 +130,6 @@ impl State {
 
         let record = match decision {
             Decision::GroupStopped => {
-                // `GroupStopped` also covers `stopped_with_site`, which records whether the group starts with
-                // the site.
-                self.stopped_with_site.remove(object);
-                self.stopped_with_site.extend(other.stopped_with_site.get(object).cloned());
                 let flags = GroupFlags { stopped: their_group.stopped, ..our_group };
                 Record::GroupFlags { group: object.into(), flags }
             }
@@ -169,6 +165,12 @@ impl State {
             Decision::Unknown => return,
         };
         self.apply(&record);
+
+        // A stop includes whether it ends with the start of the site.
+        if matches!(decision, Decision::GroupStopped | Decision::ResourceStopped) {
+            self.stopped_with_site.remove(object);
+            self.stopped_with_site.extend(other.stopped_with_site.get(object).cloned());
+        }
     }
 
     /// Converts a deadline from the clock of `other` to that of this state, so that it keeps its remaining

@@ -46,7 +46,7 @@ pub enum JobRecord {
     Retired { target: String },
     /// A target was removed from the configuration, so its name can be reused.
     Forgotten { target: String },
-    /// A site shutdown stopped this group, and the next site start starts it.
+    /// A site shutdown stopped this group or member of a group, and the next site start starts it.
     StoppedWithSite { group: GroupId },
     /// A parameter was changed.
     Parameter { file_system: String, parameter: ParameterChange },

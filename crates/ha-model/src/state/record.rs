@@ -344,7 +344,8 @@ pub struct State {
     /// Targets that were removed from their file systems.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub retired: BTreeSet<String>,
-    /// Groups that `ctool site shutdown` has stopped.
+    /// Groups that `ctool site shutdown` has stopped. After the start of a part of such a group, the set has the members
+    /// that have inherited the stop.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped_with_site: BTreeSet<GroupId>,
     /// The recent parameter changes of each file system, oldest first.

@@ -7,8 +7,8 @@ use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::{GroupId, ResourceId};
 use coordinatool_ha_model::command::{Denial, Goal};
 use coordinatool_ha_model::config::{Group, Resource};
-use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::GroupFlags;
+use coordinatool_ha_model::state::{JobRecord, Record};
 
 use super::{CommandPlan, FollowUp};
 use crate::engine::machine::Engine;
@@ -98,6 +98,11 @@ impl View<'_> {
 
             if stopped != was_stopped {
                 records.push(Record::ResourceStopped { resource: member.clone(), stopped });
+
+                // `ctool site start` must still start the member, unless it was not meant to run before the shutdown.
+                if stopped && self.starts_with_site(member) && !self.groups.is_not_in_service(member) {
+                    records.push(Record::Job(JobRecord::StoppedWithSite { group: member.as_str().into() }));
+                }
             }
         }
         records

@@ -52,6 +52,12 @@ impl Engine {
                     let group = self.group_for_job(resource)?;
                     self.record_job(JobRecord::StoppedWithSite { group });
                 }
+
+                let confirmations = match with_site {
+                    true => self.view().confirm_stops_with_site(resource),
+                    false => self.view().confirm_stops(resource),
+                };
+                confirmations.into_iter().for_each(|record| self.state.record(record));
                 self.await_stopped(context, resource)
             }
             JobGoal::Changed { place, change } => self.apply_change(context, place, change),
@@ -115,8 +121,7 @@ impl Engine {
     fn keep_stopped(&mut self, context: &JobContext, resource: &ResourceId) -> Result<bool, JobHalt> {
         let group = self.group_for_job(resource)?;
         let flags = self.view().group_flags(&group);
-        for record in [self.view().renew_earlier_stops(&group), self.view().confirm_stops(resource)].concat()
-        {
+        for record in self.view().renew_earlier_stops(&group) {
             self.state.record(record);
         }
 

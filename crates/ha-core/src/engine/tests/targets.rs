@@ -10,7 +10,7 @@ use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, File, load_with};
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Secrets};
-use coordinatool_ha_model::protocol::{Action, ProbeFact, Unfinished};
+use coordinatool_ha_model::protocol::{Action, ProbeFact, RUNS_TASKS, Unfinished};
 use coordinatool_ha_model::state::State;
 
 use super::harness::Harness;
@@ -57,6 +57,7 @@ fn a_target_does_not_return_to_a_host_that_has_booted_with_a_wrong_nid() {
     let mut harness = registered_at(&["10.0.0.1@tcp", "10.0.0.2@tcp"], "h0, h1");
     harness.crash("h0");
     harness.boot("h0");
+    harness.host("h0").version = RUNS_TASKS;
     harness.host("h0").nids = Some("10.9.9.9@tcp");
     harness.restart(harness.stored.clone(), LostState::No);
     harness.run(MINUTE);

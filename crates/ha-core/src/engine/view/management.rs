@@ -3,6 +3,7 @@
 use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::command::{Denial, DeniedKind};
 use coordinatool_ha_model::config::{Group, with_ancestors};
+use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 
 use super::View;
@@ -186,6 +187,10 @@ impl View<'_> {
     /// Returns true if an operator has stopped this member itself, and not just one of its ancestors.
     pub(crate) fn has_own_stop(&self, group: &Group, member: &ResourceId) -> bool {
         self.state.stopped.contains(member) || (*member == group.root && self.group_flags(&group.id).stopped)
+    }
+
+    pub(crate) fn starts_with_site(&self, id: &ResourceId) -> bool {
+        plan::starts_with_site(id, self.config, self.state)
     }
 
     pub(crate) fn in_maintenance(&self, host: &HostId) -> bool {

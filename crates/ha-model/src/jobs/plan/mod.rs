@@ -1,5 +1,9 @@
 //! Translates an operator's command into jobs.
 
+mod site;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_base::config::suggest::nearest;
@@ -10,11 +14,12 @@ use coordinatool_ha_api::file_system::zfs::pool_key;
 use coordinatool_ha_api::ids::{CommandId, HostId, ResourceId};
 use coordinatool_ha_api::reasons::join;
 
+pub use self::site::starts_with_site;
 use super::job::{Fact, Job, JobGoal, Place};
 use super::order::{JobOrder, ParameterOrder, Retirement};
 use super::task::{Change, OfflineWork, PluginAction};
 use crate::command::{Denied, DeniedKind};
-use crate::config::{Config, Group, with_ancestors};
+use crate::config::{Config, with_ancestors};
 use crate::file_system::format::Format;
 use crate::file_system::names::parse_target;
 use crate::file_system::zfs::attribute::Zpools;
@@ -626,83 +631,4 @@ impl<'a> Planner<'a> {
             None => Ok(all.keys().filter(|host| !except.contains(host)).collect()),
         }
     }
-
-    /// Returns the groups that a site shutdown or start acts on, with their targets. Clones are skipped,
-    /// because they stop with their hosts. Groups that are configured as stopped or are not in service are
-    /// skipped too.
-    fn groups(&self) -> impl Iterator<Item = (&'a Group, Vec<&'a Target>)> {
-        let mut targets = BTreeMap::<_, Vec<&Target>>::new();
-        for (_, target) in self.targets() {
-            let resource = self.config.resources.get(&target.resource);
-            targets.entry(resource.map(|resource| &resource.group)).or_default().push(target);
-        }
-        let groups =
-            self.config.groups.values().filter(|group| group.clone_of.is_none() && !group.rules.is_stopped());
-        let groups =
-            groups.map(move |group| (&**group, targets.remove(&Some(&group.id)).unwrap_or_default()));
-        let new_pools = new_pools(self.config, &self.zpools, self.state);
-        groups.filter_map(move |(group, mut targets)| {
-            // Ignore new ZFS targets: the group of a pool that is in service can run without them.
-            targets.retain(|target| target.zpool().is_none() || !is_new(target, self.state));
-            let is_new_group = new_pools.contains(group.id.as_str())
-                || targets.iter().any(|target| is_new(target, self.state));
-            if is_new_group { None } else { Some((group, targets)) }
-        })
-    }
-
-    /// Plans a site shutdown. Groups without targets stop first, because they may use a file system.
-    fn shut_down(&self, except: &[HostId]) -> Result<Planned, Denied> {
-        let hosts = self.hosts_except(except)?;
-
-        let mut jobs = Vec::new();
-        for (group, targets) in self.groups() {
-            let stage = targets.into_iter().map(stop_stage).min().map_or(0, |stage| stage + 1);
-            jobs.push(Job::new(
-                &group.id,
-                stage,
-                JobGoal::Stopped { resource: group.root.clone(), with_site: true },
-            ));
-        }
-        jobs.extend(hosts.into_iter().map(|host| Job::new(host, RANKS + 1, JobGoal::Off)));
-
-        let mut planned = Planned::new(EventKind::SiteShutdown, "cluster", jobs);
-        planned.notes.extend(except.iter().map(|host| format!("{host} stays on")));
-
-        // The manager neither imports nor exports such a pool. Without an export, only the same host can import
-        // it again without force.
-        let pool_notes = new_pools(self.config, &self.zpools, self.state).into_iter().map(|pool| {
-            format!(
-                "{pool} is not in service and is not exported; if it is imported, run `zpool export {pool}`"
-            )
-        });
-        planned.notes.extend(pool_notes);
-        Ok(Planned { what: "site shutdown".to_owned(), ..planned })
-    }
-
-    fn start(&self, except: &[HostId]) -> Result<Planned, Denied> {
-        let on = self.hosts_except(except)?.into_iter().map(|host| Job::new(host, 0, JobGoal::On));
-        let stopped = self.groups().filter(|(group, _)| self.state.stopped_with_site.contains(&group.id));
-
-        let mut jobs: Vec<Job> = on.collect();
-        for (group, targets) in stopped {
-            let stage = targets.iter().map(|target| target.rank()).min().unwrap_or(RANKS);
-            jobs.push(Job::new(&group.id, stage + 1, JobGoal::Running(group.root.clone())));
-
-            // The job that starts a pool's group is done as soon as the pool is imported. So each target in
-            // the pool needs a separate job.
-            for target in targets {
-                let is_wanted = !self.state.stopped.contains(&target.resource)
-                    && !self.state.retired.contains(&target.name);
-                if target.resource != group.root && is_wanted {
-                    jobs.push(Job::new(&target.name, RANKS + 2, JobGoal::Running(target.resource.clone())));
-                }
-            }
-        }
-        let planned = Planned::new(EventKind::SiteStart, "cluster", jobs);
-        Ok(Planned { what: "site start".to_owned(), ..planned })
-    }
 }
-
-#[cfg(test)]
-#[path = "plan_tests.rs"]
-mod tests;
