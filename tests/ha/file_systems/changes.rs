@@ -102,6 +102,32 @@ fn targets_that_a_failed_command_leaves_stopped_have_an_alert() {
 }
 
 #[test]
+fn a_target_that_was_missing_during_a_start_has_an_alert_when_it_returns() {
+    let (cluster, _) =
+        created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1), ("OST0001", ON_H1)]);
+    let file = cluster.directory().join("ha.d/fs.yaml");
+    let whole = std::fs::read_to_string(&file).unwrap().replace(", format: true", "");
+    let damaged: String = whole.split_inclusive('\n').filter(|line| !line.contains("OST0001")).collect();
+
+    for (stop, start) in
+        [(SITE_SHUTDOWN, "site start --no-hsm"), ("fs stop fs --no-hsm --yes", "fs start fs --no-hsm")]
+    {
+        cluster.run_client(stop);
+        std::fs::write(&file, &damaged).unwrap();
+        cluster.run_client("reload -y");
+        cluster.run_client(start);
+
+        std::fs::write(&file, &whole).unwrap();
+        cluster.run_client("reload -y");
+        cluster.settle();
+        crate::problems::wait_alert(&cluster, "fs-OST0001", AlertKind::GroupDown);
+
+        cluster.run_client(start);
+        cluster.wait("the alert clears", |status| !status.has_alert("fs-OST0001", AlertKind::GroupDown));
+    }
+}
+
+#[test]
 fn a_stored_command_is_announced_and_can_be_cancelled_in_observe_mode() {
     let (mut cluster, _) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
     let file = cluster.directory().join("ha.d/fs.yaml");

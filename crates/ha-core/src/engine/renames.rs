@@ -45,6 +45,11 @@ impl Engine {
                     let group = new.spec.id.as_str().into();
                     self.state.record(Record::Job(JobRecord::StoppedWithSite { group }));
                 }
+                if has_inherited_stop {
+                    for record in self.view().inherit_stop_doubts(&old.spec.id, &new.spec.id) {
+                        self.state.record(record);
+                    }
+                }
             } else {
                 // A stop would keep an unrelated target down, or even unmount it.
                 let hands_off = GroupFlags { stopped: false, ..old.flags.clone() };

@@ -1,12 +1,19 @@
 //! Finds targets that are kept stopped although their administrator probably expects them to run.
 //!
-//! A stop by an operator raises no alert. But a command can fail before it lifts the stop, and a restored backup can
-//! bring an old stop back. The manager still applies such a stop, because a start could disturb a repair. It raises an
-//! alert until an operator starts the target or repeats the stop.
+//! A stop by an operator raises no alert. But a command can fail before it lifts the stop, or skip a target that the
+//! configuration has lost, and a restored backup can bring an old stop back.
+//!
+//! The manager still applies such a stop, because a start could disturb a repair. It raises an alert until an
+//! operator starts the target or repeats the stop.
+
+use std::collections::BTreeSet;
 
 use coordinatool_ha_api::ids::{CommandId, ResourceId};
 use coordinatool_ha_model::command::Goal;
-use coordinatool_ha_model::jobs::job::JobGoal;
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::jobs::job::{Job, JobGoal};
+use coordinatool_ha_model::jobs::order::JobOrder;
+use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::storage;
 
@@ -18,7 +25,7 @@ use super::view::marks::Mark;
 /// Why a stop is probably unintended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopDoubt {
-    /// A command that should have started the target has failed or was cancelled.
+    /// A command that should have started the target has failed, was cancelled, or has skipped it.
     StartMissed,
     /// The target was found mounted after the stop.
     FoundMounted,
@@ -33,14 +40,14 @@ impl StopDoubt {
 }
 
 impl View<'_> {
-    /// Describes the outage of a target whose stop is probably unintended.
+    /// Describes the outage of a target or pool whose stop is probably unintended.
     pub(super) fn describe_unintended_stop(&self, target: &ResourceId) -> Option<String> {
-        if !self.is_stopped_target(target) || self.resources.running_on(target).is_some() {
+        if !self.has_stop(target) || self.resources.running_on(target).is_some() {
             return None;
         }
 
         let cause = match self.stop_doubts(target).next()? {
-            StopDoubt::StartMissed => "a command has ended before starting it (see `ctool job list`)",
+            StopDoubt::StartMissed => "a command has ended without starting it (see `ctool job list`)",
             StopDoubt::FoundMounted => "it was found mounted while an earlier stop was still in force",
         };
         Some(format!(
@@ -72,15 +79,57 @@ impl View<'_> {
             .collect()
     }
 
+    /// Returns the records for a resource that takes over the stop of another one.
+    pub(super) fn inherit_stop_doubts(&self, from: &ResourceId, heir: &ResourceId) -> Vec<Record> {
+        self.stop_doubts(from).map(|doubt| doubt.mark(heir).addition()).collect()
+    }
+
+    /// Returns the records for the stops that a command would lift if `config` had their resources in service. The
+    /// alert appears when the configuration is repaired.
+    pub(super) fn doubt_skipped_stops(&self, order: &JobOrder, jobs: &[Job], config: &Config) -> Vec<Record> {
+        let is_missing = |id: &ResourceId| !config.resources.contains_key(id);
+
+        let mut skipped: BTreeSet<ResourceId> = match order {
+            JobOrder::StartSite { .. } => {
+                let stopped = self.state.stopped_with_site.iter().map(|name| name.as_str().into());
+                stopped
+                    .filter(|id| is_missing(id) || plan::starts_with_site(id, config, self.state))
+                    .collect()
+            }
+            JobOrder::Start(file_system) | JobOrder::Nids { file_system, .. } => {
+                let targets = config.file_systems.get(file_system).into_iter().flat_map(|one| &one.targets);
+                let new: BTreeSet<_> = targets
+                    .filter(|target| plan::is_new(target, self.state))
+                    .map(|new| &new.resource)
+                    .collect();
+
+                // Nothing shows to which file system a missing resource belongs.
+                self.stopped_names().filter(|id| is_missing(id) || new.contains(id)).collect()
+            }
+            _ => return Vec::new(),
+        };
+
+        skipped.retain(|id| !self.state.retired.contains(id.as_str()));
+        for job in jobs {
+            if let JobGoal::Running(started) = &job.goal {
+                skipped.remove(started);
+            }
+        }
+        skipped.iter().map(|id| StopDoubt::StartMissed.mark(id).addition()).collect()
+    }
+
     fn stop_doubts(&self, target: &ResourceId) -> impl Iterator<Item = StopDoubt> {
         StopDoubt::ALL.into_iter().filter(|doubt| self.has_mark(&doubt.mark(target)))
     }
 
     fn is_stopped_target(&self, id: &ResourceId) -> bool {
+        self.has_stop(id) && self.config.resources.get(id).is_some_and(|one| storage::is_target(&one.spec))
+    }
+
+    fn has_stop(&self, id: &ResourceId) -> bool {
         let Some(resource) = self.config.resources.get(id) else { return false };
-        let has_stop = self.state.groups.get(&resource.group).is_some_and(|flags| flags.stopped)
-            || self.with_ancestors(id).any(|name| self.state.stopped.contains(name));
-        has_stop && storage::is_target(&resource.spec)
+        self.state.groups.get(&resource.group).is_some_and(|flags| flags.stopped)
+            || self.with_ancestors(id).any(|name| self.state.stopped.contains(name))
     }
 }
 
@@ -124,7 +173,11 @@ impl Engine {
 
     fn doubt_stop(&mut self, target: &ResourceId, doubt: StopDoubt) {
         let mark = doubt.mark(target);
-        if self.view().is_stopped_target(target) && !self.view().has_mark(&mark) {
+
+        // A reload may have lost the target while its job was waiting.
+        let may_be_stopped =
+            self.view().is_stopped_target(target) || !self.config.resources.contains_key(target);
+        if may_be_stopped && !self.view().has_mark(&mark) {
             self.state.record(mark.addition());
         }
     }

@@ -32,7 +32,8 @@ impl View<'_> {
         config: Option<Box<Config>>,
     ) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
-        let planned = plan::plan(&order, config.as_deref().unwrap_or(self.config), self.state)?;
+        let effective = config.as_deref().unwrap_or(self.config);
+        let planned = plan::plan(&order, effective, self.state)?;
         self.check_conflicts(planned.jobs.iter(), None)?;
         if let Some(config) = &config {
             self.plan_reload(now, config.clone())?;
@@ -40,16 +41,17 @@ impl View<'_> {
 
         let mut consequences: Vec<_> = planned.jobs.iter().map(describe_job).chain(planned.notes).collect();
         if let JobOrder::Nids { file_system, writeconf: true } = &order {
-            let lost = self.targets_lost_in_writeconf(file_system, config.as_deref().unwrap_or(self.config));
-            for target in lost {
+            for target in self.targets_lost_in_writeconf(file_system, effective) {
                 consequences.push(format!("clients will lose {target} and its files; add it to ha.d first"));
             }
         }
 
+        let records = self.doubt_skipped_stops(&order, &planned.jobs, effective);
         let secrets = if let JobOrder::Plugin { secrets, .. } = order { secrets } else { Secrets::new() };
         Ok(CommandPlan {
             what: planned.what,
             consequences,
+            records,
             follow_up: FollowUp::Jobs { jobs: planned.jobs, secrets, config },
             ..CommandPlan::new(EventKind::from_name(planned.event), planned.object)
         })

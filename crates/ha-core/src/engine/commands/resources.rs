@@ -98,9 +98,13 @@ impl View<'_> {
 
             if stopped != was_stopped {
                 records.push(Record::ResourceStopped { resource: member.clone(), stopped });
+            }
 
-                // `ctool site start` must still start the member, unless it was not meant to run before the shutdown.
-                if stopped && self.starts_with_site(member) && !self.groups.is_not_in_service(member) {
+            if stopped && !was_stopped && !self.groups.is_not_in_service(member) {
+                records.extend(self.inherit_stop_doubts(&group.root, member));
+
+                // `ctool site start` must still start the member.
+                if self.starts_with_site(member) {
                     records.push(Record::Job(JobRecord::StoppedWithSite { group: member.as_str().into() }));
                 }
             }
@@ -130,7 +134,9 @@ impl View<'_> {
             Record::ResourceStopped { resource: resource.spec.id.clone(), stopped: true }
         };
 
-        let consequence = if resource.children.is_empty() {
+        let consequence = if resource.parent.is_none() && self.starts_with_site(&resource.spec.id) {
+            format!("{target} was stopped with the site, and stays stopped until you start it or the site")
+        } else if resource.children.is_empty() {
             format!("{target} will be stopped and stay stopped until you start it")
         } else {
             format!("{target} and its dependents will be stopped and stay stopped until you start them")

@@ -445,7 +445,7 @@ impl View<'_> {
     }
 
     fn unintended_stop_alert(&self, id: &GroupId, entry: &GroupEntry) -> Option<DetailedAlert> {
-        let members = &self.config.groups.get(id)?.members;
+        let members = &self.config.groups.get(id).filter(|group| !group.rules.is_stopped())?.members;
         let text = members.iter().find_map(|member| self.describe_unintended_stop(member))?;
         Some(DetailedAlert::new(AlertKind::GroupDown, id.as_str(), text, entry.since))
     }

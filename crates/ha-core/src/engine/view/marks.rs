@@ -94,6 +94,13 @@ impl View<'_> {
         self.state.stopped.iter().filter_map(Mark::parse)
     }
 
+    /// Returns the resources that have a stop of their own, including those that are no longer configured.
+    pub(crate) fn stopped_names(&self) -> impl Iterator<Item = ResourceId> {
+        let groups = self.state.groups.iter().filter(|(_, flags)| flags.stopped);
+        let members = self.state.stopped.iter().filter(|name| !name.as_str().starts_with('\t'));
+        groups.map(|(root, _)| root.as_str().into()).chain(members.cloned())
+    }
+
     /// Returns the resources that have [`Mark::Unmounted`] for a host.
     pub(crate) fn unmounted_on(&self, host: &HostId) -> impl Iterator<Item = ResourceId> {
         self.marks().filter_map(move |mark| match mark {
