@@ -91,8 +91,7 @@ fn a_target_that_is_down_in_observe_mode() {
     assert!(harness.has_alert(AlertKind::GroupDown, "b"));
 }
 
-#[test]
-fn a_target_that_is_down_in_an_imported_pool_in_observe_mode() {
+fn observed_pool() -> Harness {
     let text = format!(
         "{TWO_HOSTS}
 resources:
@@ -100,8 +99,29 @@ resources:
 - {{name: ost, kind: lustre/Lustre, parameters: {{target: tank/ost, mountpoint: /mnt/ost}}}}
 resource_groups: [{{root: tank, home_host: h0, failover_hosts: [h1]}}]"
     );
-    let mut harness =
-        Harness::with(load(&text, "test").unwrap().config, false, State::default(), LostState::Absent);
+    Harness::with(load(&text, "test").unwrap().config, false, State::default(), LostState::Absent)
+}
+
+#[test]
+fn a_resource_that_has_failed_before_the_observe_mode_began() {
+    for (active, failed) in [(Some("ost"), "tank"), (Some("tank"), "ost"), (None, "tank")] {
+        let mut harness = observed_pool();
+        harness.host("h0").active.extend(active.map(Into::into));
+        harness.host("h0").failing_probes.insert(failed.into());
+        harness.run(2 * MINUTE);
+        assert!(harness.has_alert(AlertKind::GroupDown, "tank"), "{active:?} {:#?}", harness.status().alerts);
+
+        // A failure on the standby is no outage.
+        harness.host("h0").active.extend(["tank".into(), "ost".into()]);
+        harness.host("h1").failing_probes.insert(failed.into());
+        harness.run(10 * MINUTE);
+        assert!(!harness.has_alert(AlertKind::GroupDown, "tank"), "{active:?}");
+    }
+}
+
+#[test]
+fn a_target_that_is_down_in_an_imported_pool_in_observe_mode() {
+    let mut harness = observed_pool();
 
     // The agent remembers that it has mounted the target for an earlier manager.
     harness.host("h0").started.insert("ost".into());

@@ -47,8 +47,9 @@ impl View<'_> {
         let others = || group.hosts().filter(|host| *host != location);
 
         // A start needs a proof from every host, so one failing probe is enough to block it.
-        let failing_probes: Vec<_> =
-            others().filter_map(|host| self.bad_probe(group, host, StateOnHost::is_failed)).collect();
+        let failing_probes: Vec<_> = others()
+            .filter_map(|host| self.bad_probe(group, host, |_, observed| observed.is_failed()))
+            .collect();
         if !failing_probes.is_empty() {
             return Some(failing_probes);
         }
@@ -131,7 +132,7 @@ impl View<'_> {
                 return failure(member, "its mount point does not exist, or has another target");
             }
         }
-        self.bad_probe(group, host, |observed| observed.state == ObservedState::NotInstalled)
+        self.bad_probe(group, host, |_, observed| observed.state == ObservedState::NotInstalled)
     }
 
     fn ancestors_of<'a>(&'a self, member: &'a ResourceId) -> impl Iterator<Item = &'a ResourceSpec> {
@@ -153,16 +154,26 @@ impl View<'_> {
         self.ancestors_of(member).filter_map(storage::mountpoint).any(|outer| point.starts_with(outer))
     }
 
+    /// A new manager has never seen a member active that had failed before, such as a suspended pool. So any failure
+    /// counts while the member runs nowhere.
     pub(super) fn failure_of_active_member(&self, id: &GroupId) -> Option<Obstacle> {
         let group = self.config.groups.get(id)?;
-        group.hosts().find_map(|host| {
-            self.bad_probe(group, host, |observed| observed.is_failed() && observed.was_active())
-        })
+        let is_outage = |member: &ResourceId, observed: &StateOnHost| {
+            let is_missing = self.resources.running_on(member).is_none() && !self.is_kept_stopped(member);
+            observed.is_failed() && (observed.was_active() || is_missing)
+        };
+        group.hosts().find_map(|host| self.bad_probe(group, host, is_outage))
     }
 
-    fn bad_probe(&self, group: &Group, host: &HostId, is_bad: fn(&StateOnHost) -> bool) -> Option<Obstacle> {
+    fn bad_probe(
+        &self,
+        group: &Group,
+        host: &HostId,
+        is_bad: impl Fn(&ResourceId, &StateOnHost) -> bool,
+    ) -> Option<Obstacle> {
         group.members.iter().find_map(|member| {
-            let observed = self.resources.state_of(member, host).filter(|observed| is_bad(observed))?;
+            let observed =
+                self.resources.state_of(member, host).filter(|observed| is_bad(member, observed))?;
             let fallback = if observed.is_failed() { "no reason given" } else { "not installed" };
             let error = observed.comment.as_deref().unwrap_or(fallback).to_owned();
             Some(Obstacle::ProbeFailed { member: member.clone(), host: host.clone(), error })
