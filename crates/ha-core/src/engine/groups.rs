@@ -39,6 +39,9 @@ impl Engine {
             self.reconcile_no_later_than(&group, now.mono + self.config.settings.heartbeat_interval);
         }
 
+        let is_target_missing = self.view().missing_target(&group).is_some();
+        self.groups.track_missing_target(id, is_target_missing, now);
+
         let Some(previous) = self.groups.store_phase(id, phase, in_display_order(waits), now) else { return };
         self.propagate_phase(now, &group, previous, phase);
     }

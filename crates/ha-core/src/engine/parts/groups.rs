@@ -25,6 +25,8 @@ pub(crate) struct GroupEntry {
     pub planned: Option<HostId>,
     /// When the group last left the phase `Running`.
     pub down_since: Mono,
+    /// Since when a target that should run has not been known to run.
+    pub target_missing_since: Option<Now>,
     /// For a clone instance: since when all members that should run have been running.
     pub up_since: Option<Mono>,
     /// For a clone instance: since when it has been down although it should run.
@@ -41,6 +43,7 @@ impl GroupEntry {
             last_host: None,
             planned: None,
             down_since: now.mono,
+            target_missing_since: Some(now),
             up_since: None,
             wanted_since: None,
             since: now.wall.0,
@@ -197,6 +200,11 @@ impl Groups {
             self.mark_held_back_groups();
         }
         Some(was)
+    }
+
+    pub(crate) fn track_missing_target(&mut self, group: &GroupId, is_missing: bool, now: Now) {
+        let Some(entry) = self.entries.get_mut(group) else { return };
+        entry.target_missing_since = if is_missing { entry.target_missing_since.or(Some(now)) } else { None };
     }
 
     pub(crate) fn set_planned_host(&mut self, group: &GroupId, host: Option<&HostId>) {

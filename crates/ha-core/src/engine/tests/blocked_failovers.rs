@@ -7,7 +7,7 @@ use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::config::{Config, Rules, load};
 use coordinatool_ha_model::fencing::DeviceAnswer;
-use coordinatool_ha_model::protocol::ProbeFact;
+use coordinatool_ha_model::protocol::{FromAgent, ProbeFact};
 use coordinatool_ha_model::state::State;
 
 use super::configs::two_targets;
@@ -100,6 +100,62 @@ resources:
 resource_groups: [{{root: tank, home_host: h0, failover_hosts: [h1]}}]"
     );
     Harness::with(load(&text, "test").unwrap().config, false, State::default(), LostState::Absent)
+}
+
+#[test]
+fn a_target_that_stays_down_has_an_alert_whatever_the_cause() {
+    fn unmount(harness: &mut Harness) {
+        harness.host("h0").active.clear();
+    }
+    fn observe(harness: &mut Harness) {
+        harness.config.settings.manage = Some(false);
+        harness.restart(harness.stored.clone(), LostState::No);
+    }
+
+    type Cause = fn(&mut Harness);
+    let cases: [(&str, Cause); 5] = [
+        ("a host that was never reached", |harness| {
+            harness.crash("h0");
+            observe(harness);
+        }),
+        ("an orderly shutdown", |harness| {
+            observe(harness);
+            harness.run(MINUTE);
+            harness.receive_from("h0", FromAgent::Leaving);
+            harness.run(MINUTE / 60);
+            harness.crash("h0");
+        }),
+        ("a maintenance", |harness| {
+            harness
+                .submit(Command::Maintenance { target: Some("h0".to_owned()), time: 60 * MINUTE })
+                .unwrap();
+            unmount(harness);
+        }),
+        ("an unmanaged group", |harness| {
+            harness.submit(Command::Unmanage { group: "a".into() }).unwrap();
+            unmount(harness);
+        }),
+        ("a start that hangs", |harness| {
+            for host in ["h0", "h1"] {
+                harness.host(host).hung.insert(("start", "a".into()));
+            }
+            unmount(harness);
+        }),
+    ];
+
+    for (name, cause) in cases {
+        let mut harness = Harness::new(two_targets());
+        harness.until("both run", |harness| harness.is_on("a", "h0") && harness.is_on("b", "h1"));
+        cause(&mut harness);
+        harness.run(2 * MINUTE);
+
+        let is_reported = |group| {
+            [AlertKind::GroupDown, AlertKind::GroupWaiting]
+                .into_iter()
+                .any(|kind| harness.has_alert(kind, group))
+        };
+        assert!(is_reported("a") && !is_reported("b"), "{name}: {:#?}", harness.status().alerts);
+    }
 }
 
 #[test]

@@ -7,19 +7,17 @@ use std::time::Duration;
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::alert::DetailedAlert;
 use coordinatool_ha_api::events::EventKind;
-use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
-use coordinatool_ha_api::reasons::{WaitReason, join};
-use coordinatool_ha_api::status::{AlertKind, HostState, Isolation, Phase};
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::reasons::join;
+use coordinatool_ha_api::status::{AlertKind, HostState, Isolation};
 use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::config::{FenceAttempts, Resource};
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::state::device_distrust;
-use coordinatool_ha_model::storage;
 
 use super::View;
 use crate::engine::event::LostState;
 use crate::engine::parts::commands::InterruptedMove;
-use crate::engine::parts::groups::GroupEntry;
 use crate::engine::parts::hosts::HostEntry;
 
 /// How long a host may stay unreached without an alert, after a reload or the manager's start.
@@ -142,7 +140,7 @@ impl View<'_> {
                 let text = format!("{detail}; {}", self.agent_down_consequence(id));
                 (AlertKind::AgentDown, text, Some(SuggestedCommand::StartAgent))
             }
-            HostState::Unseen if self.may_act() && is_first_contact_overdue(now, host) => {
+            HostState::Unseen if is_first_contact_overdue(now, host) => {
                 let text = format!(
                     "the manager has never reached the host ({detail}); this can keep other hosts' groups from \
                      failing over, so start the host and its agent, or remove it from the configuration"
@@ -393,100 +391,8 @@ fn host_alert(kind: AlertKind, id: &HostId, host: &HostEntry, text: impl Into<St
     DetailedAlert::new(kind, id.as_str(), text, host.since.0)
 }
 
-/// Alerts about groups, resources and targets.
+/// Alerts about moves, resources and targets.
 impl View<'_> {
-    pub(crate) fn group_alerts(&self, now: Now) -> impl Iterator<Item = DetailedAlert> {
-        self.groups.iter().filter_map(move |(id, group)| self.group_alert(now, id, group))
-    }
-
-    /// Returns the alert for a group that is frozen, has failed, or has a reason to wait. A group without
-    /// such a reason gets none, unless a stop of its targets is probably unintended.
-    fn group_alert(&self, now: Now, id: &GroupId, group: &GroupEntry) -> Option<DetailedAlert> {
-        // A group may have failed on every available host, while its other hosts are unavailable. Its phase
-        // is then not `Failed`, and the manager keeps retrying it. But the group is down, so it gets the same
-        // kind of alert as a failed group.
-        if matches!(group.phase, Phase::Planned | Phase::Starting)
-            && let Some((resource, failure)) = self.failure_on_available_hosts(now, id)
-        {
-            let text = format!(
-                "{resource} failed on every available host (last failure: {} on {}: {})",
-                failure.action, failure.host, failure.what
-            );
-            let alert = DetailedAlert::new(AlertKind::GroupFailed, id.as_str(), text, group.since);
-            return Some(alert.with_suggestion(SuggestedCommand::clear(id)));
-        }
-
-        if self.is_target_that_nothing_starts(id)
-            && let Some(outage) = self.observed_outage(id, group)
-        {
-            let text = format!("{outage}, and this manager is in observe mode and will not start it");
-            return Some(DetailedAlert::new(AlertKind::GroupDown, id.as_str(), text, group.since));
-        }
-
-        let kind = match group.phase {
-            Phase::Frozen => AlertKind::GroupFrozen,
-            // A start that the disk's multi-mount protection has refused has its own alert.
-            Phase::Failed if self.has_disk_refusal(id) => return None,
-            Phase::Failed => AlertKind::GroupFailed,
-            _ if group.waits_for.is_empty() => return self.unintended_stop_alert(id, group),
-            Phase::Unknown | Phase::Stopped => AlertKind::GroupDown,
-            _ => AlertKind::GroupWaiting,
-        };
-
-        let command = if group.phase == Phase::Failed {
-            Some(SuggestedCommand::clear(id))
-        } else {
-            group.waits_for.iter().find_map(WaitReason::suggested_command)
-        };
-        Some(
-            DetailedAlert::new(kind, id.as_str(), self.describe_waits(id), group.since)
-                .with_suggestion(command),
-        )
-    }
-
-    fn unintended_stop_alert(&self, id: &GroupId, entry: &GroupEntry) -> Option<DetailedAlert> {
-        let members = &self.config.groups.get(id).filter(|group| !group.rules.is_stopped())?.members;
-        let text = members.iter().find_map(|member| self.describe_unintended_stop(member))?;
-        Some(DetailedAlert::new(AlertKind::GroupDown, id.as_str(), text, entry.since))
-    }
-
-    /// Describes a stopped target or a failed member of a group.
-    fn observed_outage(&self, id: &GroupId, entry: &GroupEntry) -> Option<String> {
-        if entry.phase == Phase::Stopped {
-            return Some("the target is mounted on no host".to_owned());
-        }
-        // A group that waits for something gets the alert for that.
-        if !entry.waits_for.is_empty() {
-            return None;
-        }
-
-        // A pool stays imported after its target was unmounted.
-        let group = self.config.groups.get(id)?;
-        let host = self.current_host(group);
-        let is_unmounted = |member: &&ResourceId| {
-            self.config.resources.get(*member).is_some_and(|resource| storage::is_target(&resource.spec))
-                && !self.is_kept_stopped(member)
-                && host
-                    .as_ref()
-                    .and_then(|host| self.resources.state_of(member, host))
-                    .is_some_and(|state| state.is_reported_not_running())
-        };
-        match group.members.iter().find(is_unmounted) {
-            Some(target) => Some(format!("{target} is not mounted")),
-            None => self.failure_of_active_member(id).map(|failure| failure.to_string()),
-        }
-    }
-
-    /// Returns true for a group with a target that only the observe mode keeps the manager from starting.
-    fn is_target_that_nothing_starts(&self, id: &GroupId) -> bool {
-        let Some(group) = self.config.groups.get(id) else { return false };
-        let mut members = group.members.iter().filter_map(|member| self.config.resources.get(member));
-        !self.leadership.manages()
-            && members.any(|member| storage::is_target(&member.spec))
-            && self.is_managed(id)
-            && !self.is_stopped_by_operator(group)
-    }
-
     fn abandoned_move_alerts(&self) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
         for (id, interrupted) in self.commands.interrupted_moves() {

@@ -13,6 +13,7 @@ pub(crate) mod fence_policy;
 pub(crate) mod fence_trust;
 mod file_systems;
 mod floating;
+mod group_alerts;
 pub(crate) mod hsm;
 pub(crate) mod jobs;
 mod leases;
