@@ -83,8 +83,12 @@ impl Engine {
         let Some(entry) = self.resources.get(&definition) else { return };
         let Some(observed) = entry.candidates.get(host) else { return };
 
-        // Nothing stops a failed resource in observe mode. A probe checks less than a monitor, and would hide the failure.
-        let stays_failed = !self.leadership.manages() && observed.is_failed() && observed.was_active();
+        // Nothing stops a failed resource that is only observed. A probe checks less than a monitor, and would hide
+        // the failure.
+        let view = self.view();
+        let is_only_observed =
+            || !view.may_act() || view.group_of(definition).is_some_and(|group| !view.is_managed(&group));
+        let stays_failed = observed.is_failed() && observed.was_active() && is_only_observed();
         let is_active = observed.is_running() || stays_failed;
 
         // Probe even if an operation is unfinished: an agent that restarted during a start needs a probe to

@@ -113,7 +113,7 @@ fn a_target_that_stays_down_has_an_alert_whatever_the_cause() {
     }
 
     type Cause = fn(&mut Harness);
-    let cases: [(&str, Cause); 5] = [
+    let cases: [(&str, Cause); 6] = [
         ("a host that was never reached", |harness| {
             harness.crash("h0");
             observe(harness);
@@ -134,6 +134,10 @@ fn a_target_that_stays_down_has_an_alert_whatever_the_cause() {
         ("an unmanaged group", |harness| {
             harness.submit(Command::Unmanage { group: "a".into() }).unwrap();
             unmount(harness);
+        }),
+        ("an unmanaged target that is mounted without its service", |harness| {
+            harness.submit(Command::Unmanage { group: "a".into() }).unwrap();
+            harness.host("h0").out_of_service.insert("a".into());
         }),
         ("a start that hangs", |harness| {
             for host in ["h0", "h1"] {
