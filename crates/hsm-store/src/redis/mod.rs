@@ -27,6 +27,7 @@ mod replay;
 mod requests;
 mod scan;
 mod sentinel;
+mod spare_thread;
 pub mod spill;
 mod store;
 mod term;

@@ -8,7 +8,6 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-use coordinatool_system::threads::spawn_detached;
 use redis::Connection;
 
 use super::address::Address;
@@ -17,6 +16,7 @@ use super::dial::{Dial, Login, ServerKind};
 use super::error::{RedisError, timed_out, unexpected_reply};
 use super::exchange::run_command;
 use super::group_faults::{self, GroupFault, LastingFaults};
+use super::spare_thread::SpareThread;
 use super::tls::TlsFiles;
 
 /// How long to wait for the other Sentinels after the first one has reported a master.
@@ -50,6 +50,7 @@ struct Report {
 /// The state that is kept for each Sentinel between queries.
 #[derive(Default)]
 struct Peer {
+    thread: SpareThread,
     idle_connection: Option<Connection>,
     last_report: Option<Report>,
     faults: LastingFaults,
@@ -99,7 +100,7 @@ impl Sentinels {
                 }
                 drop(sender.send((index, result)));
             };
-            spawn_detached("redis-sentinel", query)?;
+            self.peer(index).thread.run("redis-sentinel", query)?;
         }
         drop(sender);
 
