@@ -139,3 +139,17 @@ fn a_host_whose_probe_cannot_be_killed_is_fenced() {
     harness.runs_on("h1", "h1");
     assert!(harness.calls.contains(&"off h0".to_owned()), "{:?}", harness.calls);
 }
+
+#[test]
+fn a_target_that_fails_after_a_manual_move_is_recovered() {
+    let mut harness = Harness::new(super::configs::two_targets());
+    harness.until("the target is running", |harness| harness.is_on("a", "h0"));
+    harness.submit(Command::Unmanage { group: "a".into() }).unwrap();
+    harness.host("h0").active.clear();
+    harness.host("h1").active.insert("a".into());
+    harness.run(Duration::from_secs(120));
+
+    harness.host("h1").out_of_service.insert("a".into());
+    harness.submit(Command::Manage { group: "a".into() }).unwrap();
+    harness.until("the target is back on the healthy host", |harness| harness.is_on("a", "h0"));
+}

@@ -98,11 +98,18 @@ impl View<'_> {
     /// stopped there before it is restarted.
     pub(crate) fn host_with_failed_member(&self, group: &Group) -> Option<HostId> {
         let definitions = group.members.iter().filter_map(|member| self.resources.definition_of(member));
-        let mut failed = definitions.flat_map(|(_, definition)| {
-            definition.candidates.keys().filter(|host| definition.has_failed_on(host))
-        });
-        let first = failed.next()?;
-        if failed.all(|other| other == first) { Some(first.clone()) } else { None }
+        let mut failed = Vec::new();
+        for (_, definition) in definitions {
+            failed.extend(definition.candidates.iter().filter(|(host, _)| definition.has_failed_on(host)));
+        }
+
+        // After a manual move, the group has also died on its former host. The host that may still have it comes first.
+        if failed.iter().any(|(_, observed)| observed.is_failed()) {
+            failed.retain(|(_, observed)| observed.is_failed());
+        }
+
+        let (first, _) = *failed.first()?;
+        if failed.iter().all(|(other, _)| *other == first) { Some(first.clone()) } else { None }
     }
 
     /// Returns the phase of a group on which the manager takes no action now, from its observed state alone.
