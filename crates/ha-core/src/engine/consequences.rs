@@ -57,7 +57,7 @@ impl View<'_> {
         }
 
         for group in self.config.groups.values().filter(|group| self.is_managed(&group.id)) {
-            for member in group.members.iter().filter(|member| self.has_own_stop(group, member)) {
+            for member in group.members.iter().filter(|member| self.has_own_stop(member)) {
                 // Before a takeover the agents refuse this manager, so it has observed nothing.
                 let Some((_, definition)) = self.resources.definition_of(member) else { continue };
                 let state = match self.resources.running_on(member) {

@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use coordinatool_ha_api::ids::{GroupId, ResourceId};
-use coordinatool_ha_model::config::Resource;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::storage::StorageName;
 
@@ -34,14 +33,9 @@ impl Engine {
             !tracked.contains(&resource.spec.id) && StorageName::of(&resource.spec).is_some()
         });
 
-        let stopped = returned.filter(|resource| self.has_own_stop(resource));
+        let stopped = returned.filter(|resource| self.view().has_own_stop(&resource.spec.id));
         let marks: Vec<_> = stopped.map(|resource| Mark::EarlierStop(resource.spec.id.clone())).collect();
         marks.iter().for_each(|mark| self.state.record(mark.addition()));
-    }
-
-    pub(super) fn has_own_stop(&self, resource: &Resource) -> bool {
-        let is_stopped_root = resource.parent.is_none() && self.view().group_flags(&resource.group).stopped;
-        is_stopped_root || self.state.stopped.contains(&resource.spec.id)
     }
 
     /// Call this after each probe. An earlier stop ends if someone has started the resource in the meantime. Otherwise

@@ -36,11 +36,11 @@ impl Engine {
 
         for old in former {
             if let Some(new) = self.successor_of(&old).cloned() {
-                let was_stopped = self.has_own_stop(&new);
+                let was_stopped = self.view().has_own_stop(&new.spec.id);
                 self.apply_decisions(&old.flags, &new);
 
                 // `ctool site start` ends only the stops of `ctool site shutdown`.
-                let has_inherited_stop = !was_stopped && self.has_own_stop(&new);
+                let has_inherited_stop = !was_stopped && self.view().has_own_stop(&new.spec.id);
                 if has_inherited_stop && old.starts_with_site {
                     let group = new.spec.id.as_str().into();
                     self.state.record(Record::Job(JobRecord::StoppedWithSite { group }));

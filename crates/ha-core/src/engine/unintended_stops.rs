@@ -15,7 +15,6 @@ use coordinatool_ha_model::jobs::job::{Job, JobGoal};
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::state::Record;
-use coordinatool_ha_model::storage;
 
 use super::machine::Engine;
 use super::parts::resources::DefinitionId;
@@ -123,13 +122,11 @@ impl View<'_> {
     }
 
     fn is_stopped_target(&self, id: &ResourceId) -> bool {
-        self.has_stop(id) && self.config.resources.get(id).is_some_and(|one| storage::is_target(&one.spec))
+        self.has_stop(id) && self.is_target(id)
     }
 
     fn has_stop(&self, id: &ResourceId) -> bool {
-        let Some(resource) = self.config.resources.get(id) else { return false };
-        self.state.groups.get(&resource.group).is_some_and(|flags| flags.stopped)
-            || self.with_ancestors(id).any(|name| self.state.stopped.contains(name))
+        self.config.resources.contains_key(id) && self.with_ancestors(id).any(|name| self.has_own_stop(name))
     }
 }
 

@@ -60,7 +60,7 @@ impl View<'_> {
         let resource = self.config.resources.get(target)?;
         let group = self.config.groups.get(&resource.group)?;
         let host = self.resources.running_on(&resource.spec.id)?;
-        if self.leadership.manages() || !self.has_own_stop(group, &resource.spec.id) {
+        if self.leadership.manages() || !self.has_own_stop(&resource.spec.id) {
             return None;
         }
 

@@ -9,7 +9,6 @@ use coordinatool_ha_api::reasons::WaitReason;
 use coordinatool_ha_api::status::{AlertKind, Phase};
 use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::storage;
 
 use super::View;
 use crate::engine::parts::groups::GroupEntry;
@@ -91,7 +90,7 @@ impl View<'_> {
         let group = self.config.groups.get(id)?;
         let host = self.current_host(group);
         let is_unmounted = |member: &&ResourceId| {
-            self.config.resources.get(*member).is_some_and(|resource| storage::is_target(&resource.spec))
+            self.is_target(member)
                 && !self.is_kept_stopped(member)
                 && host
                     .as_ref()
@@ -107,9 +106,8 @@ impl View<'_> {
     /// Returns true for a group with a target that only the observe mode keeps the manager from starting.
     fn is_target_that_nothing_starts(&self, id: &GroupId) -> bool {
         let Some(group) = self.config.groups.get(id) else { return false };
-        let mut members = group.members.iter().filter_map(|member| self.config.resources.get(member));
         !self.leadership.manages()
-            && members.any(|member| storage::is_target(&member.spec))
+            && group.members.iter().any(|member| self.is_target(member))
             && self.is_managed(id)
             && !self.is_stopped_by_operator(group)
     }
@@ -117,9 +115,7 @@ impl View<'_> {
     /// Returns a target that no operator has stopped, and that is not known to run on top of all its ancestors.
     pub(crate) fn missing_target<'a>(&self, group: &'a Group) -> Option<&'a ResourceId> {
         let is_wanted_target = |id: &&ResourceId| {
-            self.config.resources.get(*id).is_some_and(|resource| storage::is_target(&resource.spec))
-                && !self.groups.is_not_in_service(id)
-                && !self.is_kept_stopped(id)
+            self.is_target(id) && !self.groups.is_not_in_service(id) && !self.is_kept_stopped(id)
         };
         let is_missing = |id: &ResourceId| self.resources.running_on(id).is_none();
         if !group.members.iter().any(is_missing) || self.is_stopped_by_operator(group) {

@@ -5,6 +5,7 @@ use coordinatool_ha_model::command::{Denial, DeniedKind};
 use coordinatool_ha_model::config::{Group, with_ancestors};
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
+use coordinatool_ha_model::storage;
 
 use super::View;
 use super::marks::Mark;
@@ -172,6 +173,10 @@ impl View<'_> {
         self.with_ancestors(member).any(|resource| self.state.stopped.contains(resource))
     }
 
+    pub(crate) fn is_target(&self, id: &ResourceId) -> bool {
+        self.config.resources.get(id).is_some_and(|resource| storage::is_target(&resource.spec))
+    }
+
     /// Returns a resource, its parent, and so on up to the root of its group.
     pub(crate) fn with_ancestors<'a>(
         &'a self,
@@ -184,9 +189,8 @@ impl View<'_> {
         self.group_flags(&group.id).stopped || self.is_kept_stopped(&group.root) || group.rules.is_stopped()
     }
 
-    /// Returns true if an operator has stopped this member itself, and not just one of its ancestors.
-    pub(crate) fn has_own_stop(&self, group: &Group, member: &ResourceId) -> bool {
-        self.state.stopped.contains(member) || (*member == group.root && self.group_flags(&group.id).stopped)
+    pub(crate) fn has_own_stop(&self, id: &ResourceId) -> bool {
+        plan::has_own_stop(id, self.config, self.state)
     }
 
     pub(crate) fn starts_with_site(&self, id: &ResourceId) -> bool {

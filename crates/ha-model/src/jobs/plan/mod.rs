@@ -14,7 +14,7 @@ use coordinatool_ha_api::file_system::zfs::pool_key;
 use coordinatool_ha_api::ids::{CommandId, HostId, ResourceId};
 use coordinatool_ha_api::reasons::join;
 
-pub use self::site::starts_with_site;
+pub use self::site::{has_own_stop, starts_with_site};
 use super::job::{Fact, Job, JobGoal, Place};
 use super::order::{JobOrder, ParameterOrder, Retirement};
 use super::task::{Change, OfflineWork, PluginAction};

@@ -12,17 +12,20 @@ use crate::file_system::Target;
 use crate::jobs::job::{Job, JobGoal};
 use crate::state::State;
 
+/// Returns whether an operator has stopped this resource itself, and not just one of its ancestors.
+pub fn has_own_stop(id: &ResourceId, config: &Config, state: &State) -> bool {
+    // A group has the name of its root.
+    let is_stopped_root = config.groups.contains_key(id.as_str())
+        && state.groups.get(id.as_str()).is_some_and(|flags| flags.stopped);
+    is_stopped_root || state.stopped.contains(id)
+}
+
 /// Returns whether a site shutdown, and no other command, keeps a resource stopped.
 pub fn starts_with_site(id: &ResourceId, config: &Config, state: &State) -> bool {
-    let has_own_stop = |id: &&ResourceId| {
-        let is_stopped_root = config.groups.contains_key(id.as_str())
-            && state.groups.get(id.as_str()).is_some_and(|flags| flags.stopped);
-        is_stopped_root || state.stopped.contains(*id)
-    };
     let is_stopped_with_site = |id: &ResourceId| state.stopped_with_site.contains(id.as_str());
 
     with_ancestors(config, id).any(is_stopped_with_site)
-        && with_ancestors(config, id).filter(has_own_stop).all(is_stopped_with_site)
+        && with_ancestors(config, id).filter(|id| has_own_stop(id, config, state)).all(is_stopped_with_site)
 }
 
 impl<'a> Planner<'a> {
