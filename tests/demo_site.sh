@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 . tests/site/prepare.sh
 
 prepare_site
-# The soak test is a long job. The tests of its checks need only Python, so CI runs them here with every change.
+# The soak test is a long job. The tests of its checks need no site, so CI runs them here with every change.
 [[ -z ${CI:-} ]] || tests/acceptance/soak/test_checks.py
 [[ " $* " != *" --full "* && " $* " != *" use_valkey "* ]] || download_valkey
 exec tests/site/story.py "${lab_options[@]}" "$@"

@@ -11,7 +11,7 @@ prepare_site() {
 		exit 1
 	fi
 	install_programs dh:debhelper dpkg-buildpackage:dpkg-dev ip:iproute2 journalctl:systemd mmdebstrap:mmdebstrap \
-		pgrep:procps systemd-nspawn:systemd-container /usr/bin/python3:python3
+		pgrep:procps rsync:rsync systemd-nspawn:systemd-container /usr/bin/python3:python3
 
 	local target image_builder
 	target=$(realpath -m "${CARGO_TARGET_DIR:-target}")

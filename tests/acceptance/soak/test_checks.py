@@ -2,11 +2,15 @@
 """Shows that each check of the soak test accepts a right history, and can fail. It needs no site."""
 
 import errno
+import os
+import shutil
+import tempfile
 import unittest
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from pathlib import Path
 
 import model
 import user_program
@@ -68,6 +72,30 @@ class Content(CheckTest):
         self.assertEqual(user_program.tag_of(block, 4), GARBAGE)
         self.assertEqual(user_program.tag_of(block[:-1], 3), GARBAGE)
         self.assertEqual(user_program.tag_of(bytes(len(block)), 3), ZEROS)
+
+
+class CopyBack(unittest.TestCase):
+    def setUp(self) -> None:
+        self.directory = Path(tempfile.mkdtemp())
+        self.addCleanup(shutil.rmtree, self.directory)
+        self.addCleanup(os.chdir, os.getcwd())
+
+    def write_with_same_mtime(self, parent: str, text: str) -> Path:
+        path = self.directory / parent / "file"
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(text)
+        os.utime(path, (1000, 1000))
+        return path
+
+    def test_a_repeat_copies_a_file_of_which_a_crash_has_kept_only_the_mtime(self) -> None:
+        backup = self.write_with_same_mtime("backup", "right")
+        operations = user_program.Operations(restore_command=None)
+
+        for copy_back in (operations.copy_back, operations.copy_back_in_place):
+            file = self.write_with_same_mtime("user", "wrong")
+            os.chdir(file.parent)
+            copy_back(str(backup.parent), is_repeat=True)
+            self.assertEqual(file.read_text(), "right")
 
 
 class Purge(CheckTest):

@@ -154,12 +154,19 @@ class Operations:
         with self._all_online():
             return self._rsync(".", backup)
 
-    def copy_back(self, backup: str, **_: Any) -> Dict[str, Any]:
-        return self._rsync(backup, ".")
+    def copy_back(self, backup: str, is_repeat: bool) -> Dict[str, Any]:
+        return self._copy_back(backup, is_repeat)
 
-    def copy_back_in_place(self, backup: str, **_: Any) -> Dict[str, Any]:
+    def copy_back_in_place(self, backup: str, is_repeat: bool) -> Dict[str, Any]:
         with self._all_online():
-            return self._rsync(backup, ".", "--inplace")
+            return self._copy_back(backup, is_repeat, "--inplace")
+
+    def _copy_back(self, backup: str, is_repeat: bool, *options: str) -> Dict[str, Any]:
+        # rsync sets the mtime while the data is still in the client's cache. After a crash of the client, it
+        # would therefore skip a file that has the right size and mtime, but its earlier bytes.
+        if is_repeat:
+            options += ("--ignore-times",)
+        return self._rsync(backup, ".", *options)
 
     def _all_online(self) -> contextlib.ExitStack:
         with contextlib.ExitStack() as stack:
