@@ -36,6 +36,7 @@ macro_rules! forward_common_methods {
     };
 }
 
+mod buckets;
 mod catalog_files;
 mod interruptions;
 mod limits;
