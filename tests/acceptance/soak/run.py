@@ -164,11 +164,23 @@ class Soak:
         archive = shlex.quote(self.options.archive_of(area))
         find = f"find {archive} -ignore_readdir_race -name .coordinatool -prune -o -type f -printf '%f\\n'"
         copies = set(self.hosts.run(self.options.roles.movers[0], find).split())
-        deleted = {fid for user in self.archive_users if user.area == area for fid in user.deleted_fids}
-        self.report.count(area, Work.REMOVED, len(deleted - copies))
+
+        users = [user for user in self.archive_users if user.area == area]
+        deletions = {fid: moment for user in users for fid, moment in user.deletions.items()}
+        remaining = [fid for fid in deletions if fid in copies]
+        self.report.count(area, Work.REMOVED, len(deletions) - len(remaining))
         self.report.observation(
-            f"{len(deleted & copies)} of {len(deleted)} deleted files still have a copy in {archive}"
+            f"{len(remaining)} of {len(deletions)} deleted files still have a copy in {archive}"
         )
+        for fid in remaining:
+            self.explain_remaining_copy(fid, deletions[fid])
+
+    def explain_remaining_copy(self, fid: str, deleted_at: float) -> None:
+        """The copy may be in its grace period, or be left for good. The reformat destroys the evidence."""
+        line = f"ctool policy explain {shlex.quote(fid)}"
+        result = self.hosts.attempt(self.options.roles.policy[0], line)
+        explanation = result.output.strip() if result.code == 0 else f"`{line}` has failed with {result}"
+        self.report.observation(f"{fid} was deleted at {self.report.clock(deleted_at)}:\n{explanation}")
 
     def interrupt(self, *_: object) -> None:
         """The faults that have begun must end, or hosts would stay off."""

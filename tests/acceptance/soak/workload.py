@@ -83,8 +83,8 @@ class ArchiveUser(User):
         self.root_session = Session(report, f"root-{self.name}", self.host, area, self.directory, uid=0)
         self.backup_directory = f"/var/tmp/coordinatool-soak-{self.name}"
         self.backup = Files()
-        # The FIDs of the files that had a copy when they lost their last name.
-        self.deleted_fids: list[str] = []
+        # The files that had a copy when they lost their last name: the FID, and the time of the deletion.
+        self.deletions: dict[str, float] = {}
 
     def sessions(self) -> list[Session]:
         return [self.session, self.root_session]
@@ -162,7 +162,7 @@ class ArchiveUser(User):
     def delete(self, name: str) -> None:
         reply = self.session.perform("delete", path=name)
         if "archived_fid" in reply and self.files.link_count(name) == 1:
-            self.deleted_fids.append(reply["archived_fid"])
+            self.deletions[reply["archived_fid"]] = self.report.now()
         self.files.delete(name)
 
     def back_up(self) -> None:
