@@ -40,6 +40,8 @@ for release; do
 
 	options=(--old "$work")
 	[[ ! -d $work/source/crates/setup ]] || options+=(--setup)
+	# The policy index has had its present format since 1.0.0.
+	git merge-base --is-ancestor b02f3c53 "$release" || options+=(--restore-index)
 	tests/site/upgrade.py "${lab_options[@]}" "${options[@]}"
 	rm -rf "$work"
 done

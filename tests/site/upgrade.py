@@ -29,6 +29,10 @@ INDEX_DIRECTORY = f"/var/lib/coordinatool-policy/{layout.FSNAME}"
 INDEX_BACKUP = "/root/index.sqlite"
 # The number of files that the load keeps rewriting, and that each phase leaves untouched for the later ones.
 FILE_COUNT = 8
+# The new policy engine records the deletion of this file, and the old one brings it back.
+DELETED_FILE = "deleted-before-going-back"
+# The exit code of `ctool undelete` if no deleted file has the path.
+NO_MATCH = 3
 
 
 def packages_of(host: str) -> list[str]:
@@ -45,9 +49,10 @@ def packages_of(host: str) -> list[str]:
 class BusySite(Site):
     """A site whose load restores and rewrites old files, so that each release reads the other's copies."""
 
-    def __init__(self, directory: Path, uses_setup: bool) -> None:
+    def __init__(self, directory: Path, uses_setup: bool, restores_index: bool) -> None:
         super().__init__(directory)
         self.uses_setup = uses_setup
+        self.restores_index = restores_index
         self.contents: dict[str, str] = {}
         self.releases: dict[str, str] = {}
         self.trips = itertools.count()
@@ -166,7 +171,7 @@ def restore_index(site: Site) -> None:
 def switch_host(site: BusySite, host: str, step: Step, release: str) -> None:
     """Installs a release on one host, and waits until the whole site works again."""
     print(f"  {host}: {step.commands.strip().splitlines()[0]}", flush=True)
-    if host == POLICY_HOST and release == "old":
+    if host == POLICY_HOST and release == "old" and site.restores_index:
         restore_index(site)
     site.install(host, release)
 
@@ -240,6 +245,16 @@ def check_upgraded_site(site: BusySite) -> None:
         outages.cut_power_clients_first(site)
 
 
+def delete_archived_file(site: BusySite) -> None:
+    path = f"{layout.MOUNT}/{DELETED_FILE}"
+    site.store([DELETED_FILE])
+
+    # `undelete` waits until the engine has read the changelog. The engine then has the file's attributes.
+    site.run(POLICY_HOST, f"ctool undelete --list {path}", code=NO_MATCH)
+    site.run("login1", f"rm {path}")
+    site.run(POLICY_HOST, f"ctool undelete --list {path}")
+
+
 def upgrade_and_go_back(site: BusySite) -> None:
     steps = read_steps()
     print("Setting up the old release", flush=True)
@@ -261,7 +276,11 @@ def upgrade_and_go_back(site: BusySite) -> None:
         site.check_restore(kept)
         if release == "new":
             check_upgraded_site(site)
+            if not site.restores_index:
+                delete_archived_file(site)
 
+    if not site.restores_index:
+        site.run(POLICY_HOST, f"ctool undelete {layout.MOUNT}/{DELETED_FILE}")
     site.check_restore(list(site.contents))
     print(f"All {len(site.requests())} requests have succeeded.")
 
@@ -271,6 +290,7 @@ def main() -> None:
     lab.add_options(parser)
     parser.add_argument("--old", type=Path, required=True, help="the directory of the old Debian packages")
     parser.add_argument("--setup", action="store_true", help="configure the old release with `ctool setup`")
+    parser.add_argument("--restore-index", action="store_true", help="the old engine cannot read a new index")
     options = parser.parse_args()
     lab.exit_on_sigterm()
 
@@ -278,7 +298,7 @@ def main() -> None:
     packages = {"old": options.old, "new": options.build / "packages"}
     try:
         with lab.running(directory, options.programs, options.build, packages):
-            upgrade_and_go_back(BusySite(directory, options.setup))
+            upgrade_and_go_back(BusySite(directory, options.setup, options.restore_index))
     except Failure as failure:
         sys.exit(f"FAILED: {failure}\n`journalctl -D {directory}/logs/HOST` shows a host's log.")
     shutil.rmtree(directory)
