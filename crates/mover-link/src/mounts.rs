@@ -74,11 +74,11 @@ pub(crate) struct ConfiguredMount {
 }
 
 impl ConfiguredMount {
-    /// Returns `None` for an entry that cannot hold an archive, such as swap or the optional `tmp.mount` of systemd.
+    /// Returns `None` for an entry without a mount point, such as swap.
     fn new([source, point, kind, options]: [OsString; 4]) -> Option<Self> {
         let (source, point) = (PathBuf::from(source), PathBuf::from(point));
         let (kind, options) = (kind.to_string_lossy(), options.to_string_lossy());
-        if !point.is_absolute() || kind == "tmpfs" {
+        if !point.is_absolute() {
             return None;
         }
 
@@ -136,6 +136,12 @@ fn parse_unit(name: &OsStr, text: &str) -> Option<ConfiguredMount> {
     if !text.contains("[Mount]") {
         return None;
     }
+
+    // systemd ships `tmp.mount` also to hosts that never mount it. A tmpfs in fstab is the administrator's choice.
+    if setting(text, "Type") == "tmpfs" {
+        return None;
+    }
+
     let [source, kind, options] = ["What", "Type", "Options"].map(|key| setting(text, key).into());
     ConfiguredMount::new([source, path_of_unit(name), kind, options])
 }
@@ -179,6 +185,13 @@ mod tests {
         let found: Vec<_> = mounts.map(|mount| (mount.point, mount.bind_source)).collect();
         let expected = [("/data/tape pool", None), ("/b", Some("/a")), ("/archive", Some("/nas"))];
         assert_eq!(found, expected.map(|(point, source)| (point.into(), source.map(PathBuf::from))));
+    }
+
+    #[test]
+    fn a_tmpfs_in_fstab_counts_like_any_other_mount() {
+        let mounts = parse_fstab(b"tmpfs /archive tmpfs noauto\n");
+        let points: Vec<_> = mounts.into_iter().map(|mount| mount.point).collect();
+        assert_eq!(points, [Path::new("/archive")]);
     }
 
     #[test]
