@@ -14,7 +14,8 @@ use crate::{Result, workspace};
 
 const BUILD_STEP: &str = "build";
 const TIME_LIMIT: Duration = Duration::from_secs(45 * 60);
-const LONG_JOB_TIME_LIMIT: Duration = Duration::from_secs(60 * 60);
+/// On two slow processors, the job `site` alone takes more than an hour.
+const LONG_JOB_TIME_LIMIT: Duration = Duration::from_secs(2 * 60 * 60);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
