@@ -131,14 +131,14 @@ fn first_fields(line: &[u8]) -> [OsString; 4] {
 }
 
 /// Parses a unit of systemd.mount(5). `Where` is optional, and must agree with the unit's name. Returns `None` for a
-/// masked unit, which is empty.
+/// masked unit, which is empty, and for the optional `tmp.mount`.
 fn parse_unit(name: &OsStr, text: &str) -> Option<ConfiguredMount> {
     if !text.contains("[Mount]") {
         return None;
     }
 
-    // systemd ships `tmp.mount` also to hosts that never mount it. A tmpfs in fstab is the administrator's choice.
-    if setting(text, "Type") == "tmpfs" {
+    // systemd ships this unit also to hosts that never mount it.
+    if name == "tmp" && setting(text, "Type") == "tmpfs" {
         return None;
     }
 
@@ -188,10 +188,13 @@ mod tests {
     }
 
     #[test]
-    fn a_tmpfs_in_fstab_counts_like_any_other_mount() {
-        let mounts = parse_fstab(b"tmpfs /archive tmpfs noauto\n");
-        let points: Vec<_> = mounts.into_iter().map(|mount| mount.point).collect();
-        assert_eq!(points, [Path::new("/archive")]);
+    fn a_tmpfs_counts_unless_it_is_the_unit_for_tmp() {
+        let unit = "[Mount]\nWhat=tmpfs\nType=tmpfs\n";
+        let units = ["tmp", "archive"].into_iter().filter_map(|name| parse_unit(name.as_ref(), unit));
+
+        let mounts = parse_fstab(b"tmpfs /data tmpfs noauto\n").into_iter().chain(units);
+        let points: Vec<_> = mounts.map(|mount| mount.point).collect();
+        assert_eq!(points, ["/data", "/archive"].map(Path::new));
     }
 
     #[test]
