@@ -122,6 +122,18 @@ def wait_for_survey(lab: Lab, services: list[str]) -> None:
         wait("the survey has the states of the files", has_all_states)
 
 
+def wait_for_catalog(lab: Lab, services: list[str]) -> None:
+    """A catalog from between the `archive` and the `remove` of `FILE_COMMANDS` would name a copy that is gone, and
+    `ctool recover` would fail. The second catalog is due only after ten minutes. Engines before 1.0.0 write none."""
+
+    def has_all_catalogs() -> bool:
+        status = lab.response("policy", "status")
+        return bool(status) and all(catalog["latest"] for catalog in status.get("catalogs", []))
+
+    if "policy" in services:
+        wait("the engine writes its first catalog", has_all_catalogs)
+
+
 def observe_site(release: Path, services: Path, clients: Path, today: Path, before: Observations) -> Observations:
     """Runs the commands of a release's manual. `clients` also provides the movers and the policy engine."""
     programs = release / "programs"
@@ -138,6 +150,7 @@ def observe_site(release: Path, services: Path, clients: Path, today: Path, befo
     lab.archive(MOUNT / "data/archived")
     lab.archive(MOUNT / "data/released")
     lab.output("lfs", "hsm_release", MOUNT / "data/released")
+    wait_for_catalog(lab, names)
 
     observations: Observations = {}
     own = [["coordinatool-client", *line.split()] for line in FILE_COMMANDS.strip().splitlines()]
