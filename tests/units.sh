@@ -1,11 +1,12 @@
 #!/bin/bash
-# Checks three properties of the systemd units:
+# Checks four properties of the systemd units:
 #
 # 1. They cause no ordering cycle on a server with OpenZFS and Lustre. systemd breaks a cycle by dropping one
 #    of its units, which could be the import of the pools.
 # 2. Their sandboxing lets fence agents reach ssh keys under /root, serial ports and /dev/ipmi0, and lets the
 #    policy engine reach /dev/changelog-* and a Lustre that is mounted on /home.
 # 3. They use no setting that is newer than systemd 239 of RHEL 8, unless they work without it.
+# 4. The services of a Lustre server have no lowered priority, with which a saturated server would starve them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -50,4 +51,10 @@ while read -r setting; do
 	fi
 done < <(sed -n 's/^\([A-Za-z]*\)=.*/\1/p' systemd/*.{service,target} | sort -u)
 
-echo "units: no ordering cycle with OpenZFS and Lustre, a sandbox that hides nothing needed, and settings for systemd 239"
+lowered='^(Nice=\+?[1-9]|CPUSchedulingPolicy=(idle|batch))'
+if grep -E "$lowered" systemd/coordinatool-{agent,observer}.service; then
+	echo "a service of a Lustre server has a lowered priority" >&2
+	exit 1
+fi
+
+echo "units: their order, sandboxes, settings and priorities are right"
