@@ -22,7 +22,8 @@ pub enum LustreVersion {
 impl LustreVersion {
     pub fn behaviour(self) -> Behaviour {
         match self {
-            Self::V2_15 => Behaviour::V2_15,
+            // The simulators do not run the search for forgotten requests, so they model the fix of LU-16188.
+            Self::V2_15 => Behaviour { invalid_request_drops_list: false, ..Behaviour::V2_15 },
             Self::V2_17 => Behaviour::V2_17,
             Self::Next => Behaviour::NEXT,
         }

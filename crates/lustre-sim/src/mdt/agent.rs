@@ -19,7 +19,7 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Returns whether the agent serves an archive. Only an agent for all archives serves archive 0.
+    /// Returns whether the agent serves an archive.
     pub fn serves(&self, archive_id: u32) -> bool {
         self.archives.is_empty() || self.archives.contains(&archive_id)
     }

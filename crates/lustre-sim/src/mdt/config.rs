@@ -45,9 +45,11 @@ impl Default for FsConfig {
 /// The behaviors that differ between Lustre versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Behaviour {
-    /// Sending a CANCEL for a request that never started marks the request's record CANCELED (up to 2.16).
-    /// Since 2.17, only the CANCEL is sent.
+    /// Sending a CANCEL for a request that never started marks the request's record CANCELED (up to 2.16), and
+    /// fails the readers of a restore (LU-15145, since 2.15). Since 2.17, only the CANCEL is sent.
     pub cancel_marks_waiting: bool,
+    /// A list with an invalid request is not sent, but its other requests become STARTED (LU-16188, up to 2.15).
+    pub invalid_request_drops_list: bool,
     /// A restore triggered by a read carries `HSM_REQ_BLOCKING` (since 2.17).
     pub blocking_flag: bool,
     /// An action list carries the flags of its last item (since 2.17) instead of its first item.
@@ -84,6 +86,7 @@ impl Behaviour {
     /// Lustre 2.17.
     pub const V2_17: Behaviour = Behaviour {
         cancel_marks_waiting: false,
+        invalid_request_drops_list: false,
         blocking_flag: true,
         list_flags_of_last: true,
         failed_archive_dirties: false,
@@ -94,9 +97,10 @@ impl Behaviour {
         close_deregisters: false,
         disconnect_deregisters: false,
     };
-    /// Lustre 2.15, the long-term release. The HSM coordinators of 2.12 and 2.16 behave in the same way.
+    /// Lustre 2.15, the long-term release. The HSM coordinators of 2.12 and 2.16 are much the same.
     pub const V2_15: Behaviour = Behaviour {
         cancel_marks_waiting: true,
+        invalid_request_drops_list: true,
         blocking_flag: false,
         list_flags_of_last: false,
         failed_archive_dirties: false,

@@ -5,6 +5,8 @@
 //! short pass from its last position. The completion of the last active request wakes the thread immediately;
 //! other events wait for the next tick.
 
+use std::collections::BTreeSet;
+
 use super::pass::Sending;
 use super::time::SECOND;
 use super::{CallId, CdtState, ClientId, Effect, LogIndex, Mdt, Time};
@@ -25,6 +27,8 @@ pub(super) struct Thread {
     pub scanned: LogIndex,
     /// The action list in flight. No other list is sent until its outcome is known.
     pub sending: Option<Sending>,
+    /// The cookies of the requests that the current pass has set to STARTED.
+    pub started_in_pass: BTreeSet<u64>,
     /// The number of lists sent so far.
     pub deliveries: u64,
     /// The deliveries in flight that carry the CANCELs of `hsm_control=purge`. The coordinator does not wait

@@ -180,7 +180,8 @@ impl Mdt {
         if archives.len() > lustreapi_sys::abi::LL_HSM_MAX_ARCHIVES_PER_AGENT {
             return Err(Errno::INVAL);
         }
-        if archives.contains(&0) {
+        // Together with other ids, 0 is an ordinary id (mdt_hsm.c `mdt_hsm_ct_register`).
+        if archives == [0] {
             archives.clear();
         }
         let uuid = self.clients.get(&client).cloned().unwrap_or_default();

@@ -68,6 +68,7 @@ impl Mdt {
     pub(super) fn pass(&mut self, now: Time, housekeeping: bool, effects: &mut Vec<Effect>) {
         let start = if housekeeping { LogIndex::default() } else { self.thread.scanned };
         let mut scanned = Scanned { housekeeping, lists: Vec::new(), actions: 0, one_restore: false };
+        self.thread.started_in_pass.clear();
         let mut at = start;
         while let Some(record) = self.log.after(at) {
             at = record.index;
@@ -219,6 +220,9 @@ impl Mdt {
     fn prepare(&mut self, now: Time, mut list: List, effects: &mut Vec<Effect>) -> Prepared {
         let Some(agent) = self.agents.best(list.archive_id) else {
             let result = self.broadcast_removes(now, &mut list);
+            if self.config.behaviour.invalid_request_drops_list {
+                self.confuse_unsent_cancels(now, &mut list);
+            }
             self.finish(now, list, result);
             return Prepared::Ended(result);
         };
@@ -237,7 +241,9 @@ impl Mdt {
                 }
             }
         }
-        if list.records.iter().all(|record| record.status == RecordStatus::Failed) {
+        let invalid = list.records.iter().filter(|record| record.status == RecordStatus::Failed).count();
+        if invalid == list.records.len() || (invalid > 0 && self.config.behaviour.invalid_request_drops_list)
+        {
             self.finish(now, list, Ok(()));
             return Prepared::Ended(Ok(()));
         }
@@ -248,7 +254,7 @@ impl Mdt {
             self.finish(now, list, Err(Errno::INVAL));
             return Prepared::Ended(Err(Errno::INVAL));
         };
-        let client = match self.register_list(now, &list, agent) {
+        let client = match self.register_list(now, &list, agent, effects) {
             Ok(client) => client,
             Err(errno) => {
                 self.finish(now, list, Err(errno));
@@ -327,13 +333,19 @@ impl Mdt {
     ///
     /// Returns the list's recipient. This is `agent`, unless the list cancels an active request. The list
     /// then goes to the agent that runs that request.
-    fn register_list(&mut self, now: Time, list: &List, agent: ClientId) -> Result<ClientId, Errno> {
+    fn register_list(
+        &mut self,
+        now: Time,
+        list: &List,
+        agent: ClientId,
+        effects: &mut Vec<Effect>,
+    ) -> Result<ClientId, Errno> {
         let mut client = agent;
         for record in list.records.iter().filter(|record| record.status != RecordStatus::Failed) {
             if record.action == Action::Cancel {
                 let Some(target) = self.running.get_mut(record.cookie) else {
                     if self.config.behaviour.cancel_marks_waiting {
-                        self.cancel_on_disk(now, record.cookie);
+                        self.cancel_on_disk(now, record.cookie, effects);
                     }
                     continue;
                 };
@@ -373,14 +385,36 @@ impl Mdt {
     }
 
     /// Marks a cancelled request that is not active as CANCELED in the log, as Lustre does up to 2.16.
-    fn cancel_on_disk(&mut self, now: Time, cookie: u64) {
-        let target = |record: &&Record| {
+    fn cancel_on_disk(&mut self, now: Time, cookie: u64, effects: &mut Vec<Effect>) {
+        let Some(&Record { index, action, fid, .. }) = self.cancel_target(cookie) else { return };
+        let details = StatusDetails { errno: Some(Errno::CANCELED), by: None, bytes: 0 };
+        self.set_status(now, index, RecordStatus::Canceled, details);
+        if action == Action::Restore {
+            self.end_restore(fid, effects);
+        }
+    }
+
+    /// Returns the unfinished request that has the cookie of a cancel.
+    fn cancel_target(&self, cookie: u64) -> Option<&Record> {
+        self.log.iter().find(|record| {
             record.cookie == cookie && record.action != Action::Cancel && !record.status.is_final()
-        };
-        let found = self.log.iter().find(target).map(|record| record.index);
-        if let Some(index) = found {
-            let details = StatusDetails { errno: Some(Errno::CANCELED), by: None, bytes: 0 };
-            self.set_status(now, index, RecordStatus::Canceled, details);
+        })
+    }
+
+    /// Handles the cancels of a list that no agent serves, as Lustre does up to 2.15. A cancel and its request both
+    /// get the first status that the pass has for their cookie (`mdt_agent_record_update_cb`).
+    ///
+    /// Not modeled: each such extra write makes the pass skip the write of its last record.
+    fn confuse_unsent_cancels(&mut self, now: Time, list: &mut List) {
+        for cancel in list.records.iter_mut().filter(|record| record.action == Action::Cancel) {
+            if self.thread.started_in_pass.contains(&cancel.cookie) {
+                cancel.status = RecordStatus::Started;
+            } else if let Some(&Record { index, status: RecordStatus::Started, .. }) =
+                self.cancel_target(cancel.cookie)
+            {
+                let details = StatusDetails { errno: None, by: None, bytes: 0 };
+                self.set_status(now, index, RecordStatus::Waiting, details);
+            }
         }
     }
 
@@ -389,6 +423,9 @@ impl Mdt {
         for record in &list.records {
             if result.is_err() && record.action != Action::Cancel {
                 self.forget_running(record.cookie);
+            }
+            if result.is_ok() {
+                self.thread.started_in_pass.insert(record.cookie);
             }
             let Some(logged) = self.log.get(record.index) else { continue };
             // A record that is no longer WAITING was changed by another event while the list was being

@@ -200,12 +200,12 @@ fn registration_is_all_or_nothing() {
     assert_eq!(agents(&world), [1, 1, 0]);
     world.event(FsEvent::StartMdt(2));
     assert_eq!(agents(&world), [1, 1, 1]);
-    assert!(world.fs.mdts()[2].agents()[0].archives.is_empty(), "archive id 0 means all archives");
+    assert_eq!(world.fs.mdts()[2].agents()[0].archives, [3, 0], "0 means all archives only by itself");
     // A second registration on a mount succeeds, but the MDT keeps the archives of the first.
     let again = Call::Register { receiver: 2, archives: vec![7] };
     assert_eq!(world.call(again), Ok(Answer::Done));
     assert_eq!(agents(&world), [1, 1, 1]);
-    assert!(world.fs.mdts()[0].agents()[0].archives.is_empty());
+    assert_eq!(world.fs.mdts()[0].agents()[0].archives, [3, 0]);
     // After an MDT restart, the archives of the last registration apply.
     world.event(FsEvent::StopMdt(0));
     world.event(FsEvent::StartMdt(0));

@@ -2,8 +2,8 @@
 
 use crate::mdt_world::{CLIENT, EPOCH, List, World};
 use lustre_sim::mdt::{
-    Action, Answer, Call, ClientId, Cred, Errno, FsConfig, FsEvent, NewFile, Outcome, RecordStatus,
-    UserRequest,
+    Action, Answer, Behaviour, Call, CallId, ClientId, Cred, Errno, FsConfig, FsEvent, NewFile, Outcome,
+    RecordStatus, UserRequest,
 };
 use lustreapi_sys::Fid;
 
@@ -311,4 +311,49 @@ fn completed_records_stay_for_grace_delay() {
     let record = world.fs.mdts()[0].records().next().unwrap();
     assert_eq!(record.index.record, 2);
     assert_eq!(record.cookie, world.ledger()[0].cookie + 1);
+}
+
+/// Returns a file system whose MDT has handled a restore and the archive of a deleted file in one list, with the
+/// released file and the call of its reader.
+fn restore_beside_an_invalid_request(behaviour: Behaviour) -> (World, Fid, CallId) {
+    let mut world = World::new(FsConfig { mdts: 1, behaviour, ..FsConfig::default() }, 0);
+    world.register(&[1]);
+    let released = world.released();
+    let deleted = world.create();
+    world.request(Action::Archive, &[deleted], b"").unwrap();
+    world.ok(Call::Unlink { fid: deleted });
+    let reader = world.begin(CLIENT, &Cred::root(), Call::Access { fid: released });
+    world.wait(30_000);
+    (world, released, reader)
+}
+
+#[test]
+fn an_invalid_request_drops_its_list_only_up_to_lustre_2_15() {
+    for (behaviour, lists) in [(Behaviour::V2_15, 0), (Behaviour::V2_17, 1)] {
+        let (world, ..) = restore_beside_an_invalid_request(behaviour);
+        assert_eq!(world.statuses()[1..], [RecordStatus::Failed, RecordStatus::Started]);
+        assert_eq!((world.lists(), world.fs.mdts()[0].running().count()), (lists, lists));
+    }
+}
+
+#[test]
+fn the_cancel_of_a_dropped_restore_fails_its_reader() {
+    let (mut world, released, reader) = restore_beside_an_invalid_request(Behaviour::V2_15);
+    world.request(Action::Cancel, &[released], b"").unwrap();
+    world.wait(2_000);
+    assert_eq!(world.replies[&reader], Err(Errno::NODATA));
+}
+
+#[test]
+fn a_cancel_that_no_agent_serves_makes_lustre_2_15_send_a_dropped_restore() {
+    let (mut world, released, reader) = restore_beside_an_invalid_request(Behaviour::V2_15);
+    world.ok(Call::Request(UserRequest {
+        archive_id: 7,
+        ..UserRequest::new(Action::Cancel, [released], b"")
+    }));
+    world.wait(30_000);
+    assert_eq!(world.statuses()[2..], [RecordStatus::Started; 2]);
+    assert_eq!(world.lists(), 1);
+    world.process_lists(2);
+    assert!(world.replies[&reader].is_ok());
 }
