@@ -200,6 +200,16 @@ start_daemon() { # CONFIGURATION_LINE...: the movers read the same file
 	eventually is_registered
 }
 
+# Writes a `reconcile_command` that reaches the servers as the suite does. The daemon's unit has another environment.
+write_listing_script() { # PARAMETER...
+	{
+		export -p
+		declare -p remote_shell timeout_s metadata_servers fsname
+		declare -f on mdt_get
+		echo "mdt_get $*"
+	} >"$work/list-requests"
+}
+
 start_redis() { # on the socket $work/redis.sock
 	command -v redis-server >/dev/null || skip "redis-server is not installed"
 	(cd / && exec redis-server --port 0 --unixsocket "$work/redis.sock" --dir "$work" --appendonly yes --save '') >"$work/redis.log" &

@@ -13,6 +13,7 @@ mod doctor;
 mod events;
 mod failover;
 mod fair;
+mod forgotten;
 mod guards;
 mod handover;
 mod hostile;

@@ -14,17 +14,18 @@ use serde_json::Value;
 
 use crate::adoption::{start_archives, start_predecessor, start_successor};
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 7] = [
     "hsm_control",
     "hsm/max_requests",
     "hsm/active_request_timeout",
+    "hsm/loop_period",
     "hsm/active_requests",
     "hsm/actions",
     "hsm/agents",
 ];
 
 /// An observer on a simulated metadata server.
-struct Server {
+pub(crate) struct Server {
     process: Process,
     address: String,
     /// The directory in which the server's MDTs appear.
@@ -85,7 +86,7 @@ fn copy_parameters(bed: &Testbed) {
 }
 
 /// Keeps the parameter files up to date while `test` runs.
-fn with_live_parameters(bed: &Testbed, test: impl FnOnce()) {
+pub(crate) fn with_live_parameters(bed: &Testbed, test: impl FnOnce()) {
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {
         fn drop(&mut self) {
@@ -106,7 +107,7 @@ fn with_live_parameters(bed: &Testbed, test: impl FnOnce()) {
 }
 
 /// Starts two servers with one MDT each. Returns them and the settings of a daemon that uses them.
-fn start_site(bed: &Testbed) -> ([Server; 2], Settings) {
+pub(crate) fn start_site(bed: &Testbed) -> ([Server; 2], Settings) {
     let tls = bed.directory().join("tls");
     let paths = Authority::create(&tls, "lustre")
         .unwrap()

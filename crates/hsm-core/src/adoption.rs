@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::copytools::{Copytools, MAX_UUID_BYTES};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus, Reconcile};
 
@@ -27,8 +27,6 @@ pub const DEPARTURE_DELAY: Duration = Duration::from_secs(5);
 const WITHHELD: &str = "(withheld)";
 /// Maximum number of other copytools that are tracked per listing.
 const MAX_OTHER_COPYTOOLS: usize = 1024;
-/// Maximum number of records of each list that a search for forgotten archive requests keeps.
-const MAX_SEARCHED_RECORDS: usize = 100_000;
 
 /// The requests that `reconcile_adopt` allows the daemon to adopt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,49 +118,6 @@ enum Contradiction {
          copytool; in the listing, put hsm.agents before hsm.actions, or include only hsm.active_requests"
     )]
     ForeignCopytool,
-}
-
-/// Finds the archive requests that were lost twice, as in a power cut: a predecessor has not stored them, and their
-/// MDT has restarted. The MDT's log still has them as started, but no copytool has them, and they are never sent again.
-///
-/// The MDT sends a restore again by itself. A remove is left out, because its file can have a newer copy by now.
-#[derive(Debug, Default)]
-pub struct ForgottenArchives {
-    /// The started records of `hsm.actions`.
-    logged: Vec<Listed>,
-    /// The keys in `hsm.active_requests`.
-    active: BTreeSet<RequestKey>,
-}
-
-impl ForgottenArchives {
-    /// Call this before [`AdoptionRule::apply_to_steps`], which changes the records.
-    pub fn read(&mut self, steps: &[Reconcile]) {
-        for step in steps {
-            let Reconcile::Part(records) = step else { continue };
-            for record in records.iter().filter(|record| record.item.action == Action::Archive) {
-                if !record.agent.is_empty() && self.active.len() < MAX_SEARCHED_RECORDS {
-                    self.active.insert(record.item.key());
-                } else if record.agent.is_empty()
-                    && record.status == ListedStatus::Started
-                    && self.logged.len() < MAX_SEARCHED_RECORDS
-                {
-                    self.logged.push(record.clone());
-                }
-            }
-        }
-    }
-
-    /// Returns the requests of a complete listing.
-    pub fn into_items(self, rule: &AdoptionRule, copytools: &Copytools) -> Vec<ActionItem> {
-        // The lists are read at different times, so a request may have just been sent to another copytool.
-        if rule.scope == AdoptableRequests::None || rule.has_foreign_copytool(copytools) {
-            return Vec::new();
-        }
-        let is_forgotten = |record: &Listed| {
-            rule.serves(record.item.archive_id) && !self.active.contains(&record.item.key())
-        };
-        self.logged.into_iter().filter(is_forgotten).map(adopted).collect()
-    }
 }
 
 /// Converts a listed request into the item that the kernel pipe would have delivered.
@@ -286,11 +241,11 @@ impl AdoptionRule {
             || (self.departed.contains(uuid) && self.seen.other_copytools.contains(uuid))
     }
 
-    fn serves(&self, archive_id: u32) -> bool {
+    pub(crate) fn serves(&self, archive_id: u32) -> bool {
         self.archive_ids.is_empty() || self.archive_ids.contains(&archive_id)
     }
 
-    fn has_foreign_copytool(&self, copytools: &Copytools) -> bool {
+    pub(crate) fn has_foreign_copytool(&self, copytools: &Copytools) -> bool {
         let is_foreign =
             |uuid: &str| self.own_uuid.as_deref() != Some(uuid) && !self.predecessors.contains_key(uuid);
         !self.seen.other_copytools.is_empty() || copytools.uuids().any(is_foreign)

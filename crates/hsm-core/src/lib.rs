@@ -41,6 +41,7 @@ pub mod effect;
 mod errno;
 pub mod event;
 pub mod failover;
+pub mod forgotten;
 mod ids;
 mod lookup;
 mod mdt;

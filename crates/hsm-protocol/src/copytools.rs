@@ -63,6 +63,11 @@ impl Copytools {
         self.sent.get(uuid).copied()
     }
 
+    /// Returns whether the listing proves that [`Self::mdts`] have a copytool on this client, and no other.
+    pub fn has_only(&self, uuid: &str) -> bool {
+        !self.is_incomplete && self.uuids().eq([uuid])
+    }
+
     /// Returns whether the listing proves that this client has no copytool on any of [`Self::mdts`].
     pub fn is_absent(&self, uuid: &str) -> bool {
         !self.mdts.is_empty() && !self.is_incomplete && !self.sent.contains_key(uuid)

@@ -203,6 +203,7 @@ impl Copytool {
         let failed = |source: io::Error| MountError::Register { path: current.path().to_owned(), source };
         let control = Arc::new(Control::new().map_err(failed)?);
         control.registered.store(matches!(startup, Startup::Resume(_)), Ordering::Release);
+        mount.set_reader(&control);
         let watch = RegistrationWatch::start(mount.clone(), Arc::clone(&control)).map_err(failed)?;
         let reader = PipeReader { mount: mount.clone(), archive_ids, control: Arc::clone(&control), notify };
         let thread = coordinatool_system::threads::spawn("kuc", move || reader.run(startup));
@@ -474,10 +475,12 @@ impl PipeReader {
         let started_at = Instant::now();
         self.mount.health().note_unregistered(None);
 
+        // Read the ids after taking the time, which then shows whether the registration has an override.
+        let archive_ids = self.mount.overriding_archive_ids().unwrap_or_else(|| self.archive_ids.clone());
         let (read_end, write_end) = Mount::pipe()?;
         let mut pipe = Pipe::new(read_end);
         let pipes = old.into_iter().chain([&mut pipe]).collect();
-        self.call_while_reading(pipes, || mount.register_pipe(write_end, &self.archive_ids))?;
+        self.call_while_reading(pipes, || mount.register_pipe(write_end, &archive_ids))?;
         self.record_registration(started_at);
 
         // If the shutdown began during the registration, `stop` found no registration to remove. Remove the

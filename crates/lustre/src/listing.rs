@@ -3,6 +3,8 @@
 //!
 //! Only an incomplete line is buffered, so a listing can have any length.
 
+use std::time::Duration;
+
 use coordinatool_hsm_protocol::copytools::Copytools;
 
 use super::active_requests::{Line, Lines, Record};
@@ -34,9 +36,23 @@ pub struct Contents {
     pub copytools: Copytools,
     /// Whether the listing has a request list of this file system, even an empty one.
     pub has_request_list: bool,
+    /// The longest `hsm.loop_period` of this file system's MDTs.
+    pub loop_period: Option<Duration>,
 }
 
 impl Contents {
+    /// Reads a line that is not a record. It may begin with the name of a parameter.
+    fn read_heading(&mut self, line: &str, fsname: &str) {
+        let line = lctl_prefix::Line::split(line);
+        let Some(parameter) = line.parameter.filter(|parameter| is_mdt_of(parameter.mdt, fsname)) else {
+            return;
+        };
+        self.has_request_list |= parameter.is_list();
+        if matches!(parameter.name, "hsm.loop_period" | "hsm/loop_period") {
+            self.loop_period = self.loop_period.max(line.text.trim().parse().ok().map(Duration::from_secs));
+        }
+    }
+
     /// Returns whether the listing shows which requests the MDTs have, if any.
     ///
     /// Up to Lustre 2.16, `lctl get_param` prints nothing for an empty list, not even its name
@@ -156,9 +172,7 @@ impl Reader {
                 if let Ok(text) = std::str::from_utf8(line) {
                     self.summary.tunables.line(text, &self.fsname);
                     self.copytool_parser.line(text, &self.fsname, &mut self.contents.copytools);
-                    let heading = lctl_prefix::Line::split(text).parameter;
-                    self.contents.has_request_list |= heading
-                        .is_some_and(|heading| heading.is_list() && is_mdt_of(heading.mdt, &self.fsname));
+                    self.contents.read_heading(text, &self.fsname);
                 }
             }
             Ok((Line::Record(_), Some(fsname))) if fsname != self.fsname => self.summary.elsewhere += 1,
@@ -234,7 +248,7 @@ mod tests {
 
         let agents: Vec<_> = summary.tunables.mdts().values().map(|mdt| mdt.agents).collect();
         assert_eq!((agents, summary.bad, whole), (vec![Some(1), Some(0)], 0, true));
-        let Contents { copytools, has_request_list } = listing.contents();
+        let Contents { copytools, has_request_list, .. } = listing.contents();
         assert_eq!(
             (copytools.mdts(), copytools.is_absent("a"), *has_request_list),
             (&[0, 1].into(), false, true)
@@ -274,5 +288,14 @@ mod tests {
         }
         let long = "x".repeat(2 * MAX_LINE);
         assert!(!read(&long, 1000).2, "an overlong unterminated line must make the listing incomplete");
+    }
+
+    #[test]
+    fn the_longest_loop_period_of_the_file_system_is_kept() {
+        let mut listing = Reader::new("lus");
+        let text = "mdt.lus-MDT0000.hsm.loop_period=7\nmdt.old-MDT0000.hsm.loop_period=60\n\
+            mdt.lus-MDT0001.hsm.loop_period=1\nmdt.lus-MDT0002.hsm.loop_period=soon\n";
+        listing.push(text.as_bytes(), &mut Vec::new());
+        assert_eq!(listing.contents().loop_period, Some(Duration::from_secs(7)));
     }
 }

@@ -1,15 +1,17 @@
 //! Operations on released files through the daemon's mount: finding their neighbors in a directory, and
-//! requesting restores.
+//! requesting, checking and cancelling restores.
 
 use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
 
+use coordinatool_hsm_protocol::action::ActionItem;
 use lustreapi_sys::Fid;
-use lustreapi_sys::abi::{EXTENT_EOF, HS_LOST, HS_RELEASED, HUA_RESTORE};
+use lustreapi_sys::abi::{EXTENT_EOF, HPS_RUNNING, HS_LOST, HS_RELEASED, HUA_CANCEL, HUA_NONE, HUA_RESTORE};
 use lustreapi_sys::request::UserRequest;
 use rustix::fs::{Dir, FileType, Mode, OFlags, fstat, openat};
 
+use super::call::keepalive_of;
 use super::mount::Mount;
 use super::sys;
 
@@ -82,5 +84,49 @@ impl Mount {
             self.root(),
             &UserRequest { action: HUA_RESTORE, archive_id: 0, flags: 0, files, data },
         )
+    }
+
+    /// Cancels the file's latest request, like `lfs hsm_cancel`, but with this archive id.
+    ///
+    /// # Errors
+    /// Returns the MDT's error.
+    #[doc(hidden)]
+    pub fn cancel(&self, file: Fid, archive_id: u32) -> io::Result<()> {
+        let files = &[(file, 0, EXTENT_EOF)];
+        super::file::submit(
+            self.root(),
+            &UserRequest { action: HUA_CANCEL, archive_id, flags: 0, files, data: &[] },
+        )
+    }
+
+    /// Returns whether the MDT still has a listed restore as started in its log, but not as an active request.
+    ///
+    /// # Errors
+    /// Returns the MDT's error.
+    #[doc(hidden)]
+    pub fn has_forgotten_restore(&self, restore: &ActionItem) -> io::Result<bool> {
+        // Start with a keepalive, which is cheap. For the file's action, the MDT scans its log.
+        match sys::progress(self.root(), &mut keepalive_of(restore.key())) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.raw_os_error() == Some(libc::ECANCELED) => return Ok(false),
+            result => return result.map(|()| false),
+        }
+
+        // A reader can still have a deleted file open, and such a file can have no newer restore.
+        let file = match self.open_file(restore.fid) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+            result => result?,
+        };
+
+        // The MDT reports the file's oldest unfinished request. It replaces the length of an active one by the
+        // number of bytes that were copied (mdt_hsm_cdt_client.c `mdt_hsm_get_action`).
+        let oldest = sys::current_action(file.as_fd())?;
+        let length = oldest.hca_location.length;
+        match oldest.hca_action {
+            HUA_NONE => Ok(false),
+            HUA_RESTORE => Ok(oldest.hca_state == HPS_RUNNING && length == restore.extent_length),
+            // An older request, usually a forgotten archive, hides the restore.
+            _ => Ok(sys::state_get(file.as_fd())?.hus_states & HS_RELEASED != 0),
+        }
     }
 }

@@ -1,4 +1,4 @@
-# MDTs drop the daemon's registration without notifying it.
+# MDTs drop the daemon's registration, or its requests, without notifying it.
 # shellcheck shell=bash disable=SC2154 # The variables are set in lib.sh.
 
 scenario_stopped_coordinator() {
@@ -50,4 +50,26 @@ scenario_disabled_coordinator() {
 	set_coordinators enabled
 	eventually have_flag archived file
 	eventually lacks_alert waiting_at_mdts
+}
+
+# Up to Lustre 2.15, an invalid request keeps an MDT from sending the others of its list (LU-16188).
+scenario_invalid_request() {
+	write_listing_script hsm.max_requests hsm.loop_period hsm.active_requests hsm.agents hsm.actions
+	start_daemon "reconcile_command bash $work/list-requests" "reconcile_interval_sec 5"
+	start_mover 1
+	create released new invalid
+	archive_and_release released
+
+	set_coordinators disabled
+	lfs hsm_archive new invalid
+	lfs hsm_set --noarchive invalid
+	check_content released &
+	local reading=$!
+	eventually prints RESTORE lfs hsm_action released
+	set_coordinators enabled
+
+	wait "$reading"
+	eventually have_flag archived new
+	archives_work
+	eventually is_healthy
 }

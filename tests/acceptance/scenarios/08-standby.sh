@@ -1,16 +1,6 @@
 # An active HSM daemon and its standby, on the two mounts of this host.
 # shellcheck shell=bash disable=SC2154,SC2034 # The variables are set and used in lib.sh.
 
-# Writes a `reconcile_command` that reaches the servers as the suite does. The daemon's unit has another environment.
-write_listing_script() {
-	{
-		export -p
-		declare -p remote_shell timeout_s metadata_servers fsname
-		declare -f on mdt_get
-		echo 'mdt_get hsm.active_request_timeout hsm.agents hsm.active_requests'
-	} >"$work/list-requests"
-}
-
 remove_new_epoch_files() {
 	local file
 	for file in "$mount"/.coordinatool/epochs-*; do [[ " $epoch_files " == *" $file "* ]] || rm -f "$file"; done
@@ -18,7 +8,7 @@ remove_new_epoch_files() {
 
 start_active_and_standby() {
 	start_redis
-	write_listing_script
+	write_listing_script hsm.active_request_timeout hsm.agents hsm.active_requests
 	# Each new redis gets another file, which the daemons leave behind.
 	epoch_files=$(echo "$mount"/.coordinatool/epochs-*)
 	at_end remove_new_epoch_files

@@ -78,6 +78,8 @@ alert_kinds! {
         PredecessorRegistered = "predecessor_registered";
         /// A reconciliation found requests that it could not adopt.
         RequestsNotAdopted = "requests_not_adopted";
+        /// An MDT has started restores without sending them, and the daemon cannot repair that.
+        RestoresForgotten = "restores_forgotten";
         /// No reachable observer serves an MDT. The subject is the MDT.
         MdtNotObserved = "mdt_not_observed";
         /// The last reconciliation failed.

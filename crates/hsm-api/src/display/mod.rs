@@ -96,8 +96,8 @@ pub fn report(report: &FileReport, name: &str, moment: fn(i64) -> String) -> Str
 fn waits_at_mdt(at: &AtMdt, title: &str, out: &mut String) {
     let action = one_line(&at.action);
     if at.started {
-        let text = "was sent to a copytool, but the coordinator does not have it; an administrator can find \
-             such requests with `ctool hsm reconcile`";
+        let text = "was sent to a copytool, but the coordinator does not have it; if that lasts, an \
+             administrator can recover it with `ctool hsm reconcile`, and `ctool hsm status` shows what prevents that";
         return out.push_str(&format!("{title}: {action} {text}\n"));
     }
 

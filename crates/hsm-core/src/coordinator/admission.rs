@@ -104,8 +104,8 @@ impl Coordinator {
         effects.reply(conn, Reply::Queue { enqueued, skipped, status, error });
     }
 
-    /// Queues the archive requests that [`ForgottenArchives`](crate::adoption::ForgottenArchives) has found. As with
-    /// a saved list, each is resubmitted only if the MDT's log still has it, and its file still needs it.
+    /// Queues the archive requests that a [search](crate::forgotten) has found. As with a saved list,
+    /// each is resubmitted only if the MDT's log still has it, and its file still needs it.
     pub fn queue_forgotten_archives(&mut self, now: Now, items: Vec<ActionItem>, effects: &mut Effects) {
         // The ticks do what `handle` does before and after any event.
         self.handle(now, Event::Tick, effects);

@@ -3,9 +3,11 @@
 use coordinatool_alert::Severity;
 use coordinatool_hsm_api::alert::{self, AdoptOption};
 use coordinatool_hsm_api::{AlertKind, HsmAlert, SuggestedAction};
+use coordinatool_hsm_core::forgotten::restores::Obstacle;
 
 use crate::reconcile::condition::{Condition, Unadopted};
 use crate::reconcile::error::quote_observer_errors;
+use crate::reconcile::forgotten_restores::StuckRestores;
 use crate::reconcile::predecessors::{Predecessor, Registration};
 
 fn warning(kind: AlertKind, subject: &str, text: String, action: Option<SuggestedAction>) -> HsmAlert {
@@ -13,7 +15,7 @@ fn warning(kind: AlertKind, subject: &str, text: String, action: Option<Suggeste
 }
 
 /// Returns the warnings about predecessors (earlier daemons that did not stop cleanly), requests that were
-/// not adopted, MDTs without an observer, and a failed reconciliation.
+/// not adopted, forgotten restores, MDTs without an observer, and a failed reconciliation.
 pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<HsmAlert> {
     let mut alerts = Vec::new();
     for predecessor in &condition.predecessors {
@@ -26,6 +28,10 @@ pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<HsmAl
     if let Some(unadopted) = &condition.unadopted {
         let action = unadopted_action(unadopted, condition);
         alerts.push(warning(AlertKind::RequestsNotAdopted, "", unadopted_text(unadopted), action));
+    }
+
+    if let Some(stuck) = &condition.stuck_restores {
+        alerts.push(warning(AlertKind::RestoresForgotten, "", stuck_restores_text(stuck), None));
     }
 
     for (index, last_observer) in &condition.unserved_mdts {
@@ -174,6 +180,35 @@ fn unadopted_text(unadopted: &Unadopted) -> String {
              no other copytool is running, reconcile with `--adopt all`"
         ),
     }
+}
+
+/// Returns the alert text for forgotten restores that the daemon cannot repair: the cause and the fix.
+fn stuck_restores_text(stuck: &StuckRestores) -> String {
+    let (cause, fix) = match stuck.obstacle {
+        Obstacle::AdoptionOff => ("adoption is off", "Set `reconcile_adopt own`"),
+        Obstacle::IncompleteListing => (
+            "its listing lacks hsm.agents of an MDT",
+            "Check the MDTs, and `observers` or `reconcile_command`",
+        ),
+        Obstacle::OtherCopytool => (
+            "it is not the only registered copytool",
+            "Stop the other copytools in mdt.*.hsm.agents for a few minutes",
+        ),
+        Obstacle::CoordinatorDisabled => {
+            ("the HSM coordinator of an MDT is not enabled", "Set mdt.*.hsm_control to enabled")
+        }
+        Obstacle::NoFreeSlots => (
+            "the MDTs have too many requests",
+            "Raise mdt.*.hsm.max_requests above the number of waiting and active requests of all MDTs",
+        ),
+        Obstacle::RepairFailed => ("its attempts have had no effect", "Wait for hsm.active_request_timeout"),
+    };
+    format!(
+        "Lustre has started restores ({} in all) without sending them to a copytool (LU-16188), so readers hang, for \
+         example of the file {}. The daemon cannot repair this, because {cause}. {fix}. On Lustre 2.15, you can instead run \
+         `lfs hsm_cancel` on the file: its waiting reads fail, and the next read works",
+        stuck.count, stuck.example
+    )
 }
 
 #[cfg(test)]

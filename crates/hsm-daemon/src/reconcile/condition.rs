@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use super::forgotten_restores::StuckRestores;
 use super::predecessors::Predecessor;
 
 /// How long an MDT that an observer has served may be missing before an alert is raised. One failed query is
@@ -21,6 +22,7 @@ pub(crate) struct Condition {
     pub lacks_request_list: bool,
     pub predecessors: Vec<Predecessor>,
     pub unadopted: Option<Unadopted>,
+    pub stuck_restores: Option<StuckRestores>,
     /// The indexes of the MDTs that no observer serves, each with the observer that served it last.
     pub unserved_mdts: Vec<(u32, Option<String>)>,
     /// The errors of the latest queries to the observers.

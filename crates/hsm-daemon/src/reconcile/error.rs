@@ -24,7 +24,7 @@ pub(crate) enum ListingError {
     BothSources { observers: Box<ListingError>, command: Box<ListingError> },
     #[error("MDT {0} was unmounted before its lists could be read")]
     MdtUnmounted(u32),
-    /// The core has rejected the listing, for this reason.
+    /// The listing is invalid, or the core has rejected it, for this reason.
     #[error("{0}")]
     Rejected(String),
     #[error("an MDT did not answer the queries about its request listing within {} s", .0.as_secs())]

@@ -9,7 +9,9 @@
 pub mod command;
 pub(crate) mod condition;
 pub(crate) mod error;
+pub(crate) mod forgotten_restores;
 mod known_settings;
+mod log_searches;
 pub(crate) mod observers;
 pub mod periodic;
 pub mod predecessors;
@@ -37,6 +39,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use self::condition::{Condition, Coverage, Unadopted};
 use self::error::ListingError;
+use self::forgotten_restores::StuckRestores;
 use self::known_settings::{KnownSettings, RegistrationState};
 use self::observers::Observers;
 use self::predecessors::Predecessors;
@@ -140,6 +143,9 @@ struct State {
     /// The clock of the times in `departures`.
     clock: Clock,
     unadopted: Option<Unadopted>,
+    stuck_restores: Option<StuckRestores>,
+    /// Whether the repair of forgotten restores waits for another search.
+    is_repairing_restores: bool,
     /// The error of the latest reconciliation from the configured source.
     failure: Option<String>,
     /// The callers that wait for the next reconciliation from the configured source.
@@ -289,6 +295,7 @@ impl Reconciler {
             lacks_request_list: state.lacks_request_list,
             predecessors,
             unadopted: state.unadopted.clone(),
+            stuck_restores: state.stuck_restores.clone(),
             unserved_mdts: if state.observers.is_some() {
                 state.coverage.unserved(&mdts)
             } else {

@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coordinatool_hsm_core::adoption::ForgottenArchives;
 use coordinatool_hsm_core::{Event, OperatorCommandId, OperatorReply};
 use coordinatool_hsm_protocol::reconcile::{Reconcile, Reconciled};
 use coordinatool_lustre::tunables::Tunables;
@@ -19,6 +18,7 @@ use tokio::time::timeout;
 
 use super::error::ListingError;
 use super::known_settings::RegistrationState;
+use super::log_searches::LogSearches;
 use super::observers::{List, ObserverError, Observers, Survey};
 use super::predecessors::Watch;
 use super::schedule::{self, Previous};
@@ -37,6 +37,7 @@ const MAX_COUNTER_AGE: Duration = Duration::from_secs(30);
 /// While an administrator uploads a listing, the next round waits. It checks at this interval whether the
 /// upload has finished.
 const UPLOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const ALL_LISTS: &[List] = &[List::ActiveRequests, List::Actions];
 
 /// The task that runs periodic reconciliation.
 #[derive(Debug)]
@@ -79,7 +80,7 @@ struct Outcome {
 }
 
 /// The state that one round of reconciliation passes to the next.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct History {
     /// The time that the latest round spent reading lists.
     reading_time: Duration,
@@ -87,10 +88,7 @@ struct History {
     unfinished_rounds: u32,
     /// The request counts from before the last listing. Set only if that listing needs no follow-up round.
     counts_before_listing: Option<RequestCounts>,
-    /// The number of predecessors for which all MDTs were searched for [`ForgottenArchives`].
-    searched_predecessors: u64,
-    /// The number of predecessors for which an urgent round has tried that search.
-    urgently_searched_predecessors: u64,
+    searches: LogSearches,
 }
 
 /// How many requests the MDTs have sent to each predecessor, according to `hsm.agents`.
@@ -137,12 +135,19 @@ impl Periodic {
     async fn reconcile_when_due(&self, mut claim_period_end: Instant) {
         let predecessors = &self.reconciler.predecessors;
         let mut settings = self.reconciler.settings.clone();
-        let mut history = History::default();
+        let mut history = History {
+            reading_time: Duration::ZERO,
+            unfinished_rounds: 0,
+            counts_before_listing: None,
+            searches: LogSearches::new(&self.reconciler, claim_period_end),
+        };
         let mut next_round_at = Some(claim_period_end);
 
         loop {
             self.reconciler.add_predecessors_from_claim_files();
             tokio::select! {
+                // A round is more urgent than a search, and may include one.
+                biased;
                 () = sleep_until(next_round_at) => {}
                 () = predecessors.added() => history.require_listing(),
                 () = self.reconciler.listing_requested.notified() => {
@@ -162,6 +167,11 @@ impl Periodic {
                     }
                     history.require_listing();
                     claim_period_end = claim_period_end.min(Instant::now());
+                }
+                () = sleep_until(Some(history.searches.next_at)) => {
+                    let settings = settings.borrow().clone();
+                    self.search_if_needed(&settings, &mut history.searches).await;
+                    continue;
                 }
             }
 
@@ -190,7 +200,10 @@ impl Periodic {
     /// Handles a reload that has removed the source of listings: clears the recorded error, and sends an
     /// error to the callers that still wait for a reconciliation.
     fn report_no_source(&self) {
-        self.reconciler.state.lock().failure = None;
+        let mut state = self.reconciler.state.lock();
+        state.failure = None;
+        state.stuck_restores = None;
+        drop(state);
         for waiter in self.reconciler.take_waiters() {
             let _ = waiter.send(Err(Arc::new(NoSource.into())));
         }
@@ -299,36 +312,17 @@ impl Periodic {
     ) -> Option<Result<Outcome, ListingError>> {
         let (survey, _has_mdt_moved) = self.survey_and_record(observers).await;
         if survey.servers.is_empty() {
-            let fsname = self.reconciler.fsname().to_owned();
-            return Some(Err(ListingError::NoMdt { fsname, observer_errors: survey.errors }));
+            return Some(Err(self.no_mdt_error(survey)));
         }
 
         let active = Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests] };
-        let all =
-            Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests, List::Actions] };
+        let all = Source::Observers { observers, survey: &survey, lists: ALL_LISTS };
         if round.is_urgent {
             // Up to Lustre 2.17.0, a dead predecessor stays registered until an MDT sends it a request. That
             // can take days, and during that time every round is urgent, which means that it reads only
             // `active_requests`. So if an administrator has requested this round, read all lists anyway.
             let source = if is_requested { all } else { active };
-            let result = self.reconcile_unless_unchanged(source, &survey, round, history).await;
-
-            // The search for forgotten requests cannot wait that long either. It comes after the urgent work, and
-            // is not repeated here if it fails.
-            let predecessors = self.reconciler.predecessors.additions();
-            if predecessors > history.searched_predecessors.max(history.urgently_searched_predecessors)
-                && history.counts_before_listing.is_some()
-                && self.reconciler.covers_all_mdts(survey.copytools.mdts())
-            {
-                history.urgently_searched_predecessors = predecessors;
-                let reading_time = history.reading_time;
-                let search = self.reconcile(all, round, history).await;
-                history.reading_time = reading_time;
-                if let Err(error) = search {
-                    tracing::warn!("cannot search the MDTs' logs for forgotten archive requests: {error}");
-                }
-            }
-            return result;
+            return self.reconcile_unless_unchanged(source, &survey, round, history).await;
         }
 
         history.require_listing();
@@ -377,15 +371,11 @@ impl Periodic {
         round: &Round,
         history: &mut History,
     ) -> Result<Outcome, ListingError> {
-        let (listing, mut session) = Session::begin(&self.reconciler, self.plan(source, round));
-        let searches_all_mdts = listing.all_mdts || matches!(source, Source::Command(_));
+        let (listing, mut session) =
+            Session::begin(&self.reconciler, self.plan(source, round.is_claim_period_over));
         let (id, reply) = self.shell.reconcile(listing);
-
-        // A forgotten request stays in the log after its resubmission, so search only once for each predecessor.
-        let predecessors = self.reconciler.predecessors.additions();
-        if predecessors > history.searched_predecessors && round.is_claim_period_over && source.may_have_log()
-        {
-            session.forgotten_archives = Some(ForgottenArchives::default());
+        if round.is_claim_period_over && source.may_have_log() {
+            session.start_search();
         }
 
         let time_limit = round.settings.timeout;
@@ -407,12 +397,7 @@ impl Periodic {
 
         match timeout(time_limit, reply).await {
             Ok(Ok(OperatorReply::Reconciled(report))) => {
-                if let Some(items) = session.take_forgotten_archives() {
-                    self.shell.queue_forgotten_archives(items);
-                    if searches_all_mdts {
-                        history.searched_predecessors = predecessors;
-                    }
-                }
+                self.shell.queue_forgotten_archives(history.searches.record(&mut session));
                 Ok(Outcome { needs_follow_up: session.record_report(&report), report: *report })
             }
             Ok(Ok(OperatorReply::Refused(reason))) => Err(ListingError::Rejected(reason)),
@@ -421,7 +406,55 @@ impl Periodic {
         }
     }
 
-    fn plan(&self, source: Source<'_>, round: &Round) -> Plan {
+    /// Runs the search for forgotten requests that is due between two rounds.
+    async fn search_if_needed(&self, settings: &Settings, searches: &mut LogSearches) {
+        if !self.reconciler.has_listing_source() || !searches.is_needed(&self.reconciler, settings.interval) {
+            return searches.postpone();
+        }
+
+        let began = Instant::now();
+        match self.read_for_search(settings).await {
+            Ok(mut session) => self.shell.queue_forgotten_archives(searches.record(&mut session)),
+            Err(error) => searches.record_failure(&error, began.elapsed()),
+        }
+    }
+
+    /// Reads a listing only to search it. The core does not get the listing.
+    async fn read_for_search(&self, settings: &Settings) -> Result<Session, ListingError> {
+        // The survey is not recorded, because `follow_observers` would then miss an MDT that has moved.
+        let observers = self.reconciler.observers();
+        let survey = match &observers {
+            Some(observers) => observers.survey().await,
+            None => Survey::default(),
+        };
+        let source = match &observers {
+            Some(observers) if !survey.servers.is_empty() => {
+                Source::Observers { observers, survey: &survey, lists: ALL_LISTS }
+            }
+            _ if !settings.command.is_empty() => Source::Command(&settings.command),
+            _ => return Err(self.no_mdt_error(survey)),
+        };
+
+        let (_, mut session) = Session::begin(&self.reconciler, self.plan(source, true));
+        session.start_search();
+        let take = async |bytes: &[u8]| {
+            session.push(bytes);
+            // Let other tasks run between the parts.
+            tokio::task::yield_now().await;
+        };
+        read(source, settings.timeout, take).await?;
+
+        match session.end().0.pop() {
+            Some(Reconcile::Abort(reason)) => Err(ListingError::Rejected(reason)),
+            _ => Ok(session),
+        }
+    }
+
+    fn no_mdt_error(&self, survey: Survey) -> ListingError {
+        ListingError::NoMdt { fsname: self.reconciler.fsname().to_owned(), observer_errors: survey.errors }
+    }
+
+    fn plan(&self, source: Source<'_>, is_claim_period_over: bool) -> Plan {
         let (name, survey) = match source {
             Source::Command(_) => ("reconcile_command", None),
             Source::Observers { survey, .. } => ("observers", Some(survey)),
@@ -430,7 +463,7 @@ impl Periodic {
             source: name.to_owned(),
             all_mdts: survey.is_some_and(|survey| self.reconciler.covers_all_mdts(survey.copytools.mdts())),
             scope: None,
-            is_claim_period_over: round.is_claim_period_over,
+            is_claim_period_over,
             has_active_requests: survey.is_some(),
         }
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_hsm_core::adoption::DEPARTURE_DELAY;
+use coordinatool_hsm_core::forgotten::CONFIRMATION_DELAY;
 
 use super::predecessors::Watch;
 
@@ -15,6 +16,12 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_secs(300);
 /// A pause is at least this many times as long as the listing took, because an MDT holds a lock while it
 /// prints a list.
 const PAUSE_FACTOR: u32 = 3;
+/// The limits of the pause between routine searches for forgotten requests.
+pub(super) const MIN_SEARCH_PAUSE: Duration = Duration::from_secs(30);
+const MAX_SEARCH_PAUSE: Duration = Duration::from_secs(900);
+/// Within those limits, routine searches read this many records per second on average. Their duration would
+/// be a poor measure of their cost: a server is also slow after an outage, when requests are most often forgotten.
+const SEARCHED_RECORDS_PER_SECOND: u64 = 1000;
 
 /// The result of the previous listing.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +51,27 @@ pub(super) fn pause(previous: Previous, watch: Watch, interval: Duration) -> Opt
     [retry, watching, regular].into_iter().flatten().min()
 }
 
+/// Why the MDTs' logs are searched for forgotten requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SearchReason {
+    Routine,
+    /// The previous search has found new suspects.
+    Confirmation,
+    /// The previous search has failed.
+    Retry,
+}
+
+/// Returns the pause before the next search. `records` and `reading_time` are those of the previous listing.
+pub(super) fn search_pause(reason: SearchReason, records: u64, reading_time: Duration) -> Duration {
+    let pause = match reason {
+        SearchReason::Routine => Duration::from_secs(records / SEARCHED_RECORDS_PER_SECOND)
+            .clamp(MIN_SEARCH_PAUSE, MAX_SEARCH_PAUSE),
+        SearchReason::Confirmation => CONFIRMATION_DELAY,
+        SearchReason::Retry => MIN_SEARCH_PAUSE,
+    };
+    pause.max(reading_time.saturating_mul(PAUSE_FACTOR))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -66,6 +94,25 @@ mod tests {
             let previous = Previous { reading_time: Duration::from_secs(reading_time), unfinished_rounds };
             let pause = pause(previous, watch, Duration::from_secs(interval));
             assert_eq!(pause, expected.map(Duration::from_secs), "{previous:?} {watch:?}");
+        }
+    }
+
+    #[test]
+    fn searches_are_rarer_if_the_log_is_long() {
+        use SearchReason::{Confirmation, Retry, Routine};
+
+        // Columns: reason, records, and in seconds the duration and the expected pause.
+        for (reason, records, reading_time, expected) in [
+            (Routine, 0, 2, 30),
+            (Routine, 100_000, 2, 100),
+            (Routine, 3_000_000, 60, 900),
+            (Routine, 3_000_000, 600, 1800),
+            (Confirmation, 100_000, 0, 5),
+            (Confirmation, 3_000_000, 60, 180),
+            (Retry, 0, 2, 30),
+        ] {
+            let pause = search_pause(reason, records, Duration::from_secs(reading_time));
+            assert_eq!(pause.as_secs(), expected, "{reason:?} after {records} records in {reading_time} s");
         }
     }
 }

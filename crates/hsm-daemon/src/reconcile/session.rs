@@ -5,13 +5,13 @@
 //! *predecessor* is an earlier daemon that did not stop cleanly. A copytool has *departed* if two listings
 //! show that it is no longer registered.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use coordinatool_hsm_core::adoption::{AdoptableRequests, AdoptionRule, ForgottenArchives, SeenRecords};
-use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_hsm_core::adoption::{AdoptableRequests, AdoptionRule, SeenRecords};
+use coordinatool_hsm_core::forgotten::{Findings, ForgottenRequests, ListedMdts, LogSearch};
 use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile, Reconciled};
 use coordinatool_lustre::feed::Feed;
-use coordinatool_lustre::tunables::Tunables;
+use coordinatool_lustre::tunables::{Control, Tunables};
 
 use super::condition::Unadopted;
 use super::known_settings::RegistrationState;
@@ -37,13 +37,34 @@ pub(crate) struct Session {
     reconciler: Reconciler,
     feed: Feed,
     rule: AdoptionRule,
-    began: Instant,
+    pub began: Instant,
     /// The state of the daemon's registration when the listing began.
     pub registration_before: RegistrationState,
     /// The unregistered copytools whose requests the next listing can adopt.
     unconfirmed_departures: Vec<Box<str>>,
-    /// Set this before the first bytes to search the listing.
-    pub forgotten_archives: Option<ForgottenArchives>,
+    search: Option<RunningSearch>,
+}
+
+/// The search of a listing for forgotten requests.
+#[derive(Debug)]
+struct RunningSearch {
+    log: LogSearch,
+    /// The number of predecessors that had been added when the listing began.
+    predecessors: u64,
+    /// Set when the listing has been read to its end, with the number of its records and the time that it took.
+    end: Option<(ListedMdts, u64, Duration)>,
+}
+
+/// The result of a [`RunningSearch`].
+#[derive(Debug)]
+pub(super) struct FinishedSearch {
+    pub findings: Findings,
+    pub records: u64,
+    pub reading_time: Duration,
+    /// The longest `hsm.loop_period` in the listing.
+    pub loop_period: Option<Duration>,
+    /// The number of predecessors that the search covers. `None` if the listing lacks an MDT.
+    pub searched_predecessors: Option<u64>,
 }
 
 impl Session {
@@ -74,7 +95,7 @@ impl Session {
             began,
             registration_before: reconciler.registration_state(),
             unconfirmed_departures: Vec::new(),
-            forgotten_archives: None,
+            search: None,
         };
         (Listing { source: plan.source, all_mdts: plan.all_mdts, adopt }, session)
     }
@@ -101,18 +122,46 @@ impl Session {
             let now = state.clock.now().mono;
             self.unconfirmed_departures = state.departures.update(&self.rule, &contents.copytools, now);
         }
+
+        if steps.last() == Some(&Reconcile::End)
+            && let Some(search) = &mut self.search
+        {
+            let settings = || summary.tunables.mdts().values();
+            let mdts = ListedMdts {
+                is_complete: self.reconciler.covers_all_mdts(contents.copytools.mdts()),
+                are_enabled: settings().filter_map(|mdt| mdt.control).all(|state| state == Control::Enabled),
+                max_requests: settings().filter_map(|mdt| mdt.max_requests).min(),
+            };
+            search.end = Some((mdts, summary.records, self.began.elapsed()));
+        }
         (steps, summary.tunables)
     }
 
+    /// Also searches the listing for forgotten requests. Call it before the first bytes.
+    pub(super) fn start_search(&mut self) {
+        let predecessors = self.reconciler.predecessors.additions();
+        self.search = Some(RunningSearch { log: LogSearch::default(), predecessors, end: None });
+    }
+
     fn search(&mut self, steps: &[Reconcile]) {
-        if let Some(forgotten) = &mut self.forgotten_archives {
-            forgotten.read(steps);
+        if let Some(search) = &mut self.search {
+            search.log.read(steps);
         }
     }
 
-    /// Returns `None` if the listing was not searched.
-    pub(super) fn take_forgotten_archives(&mut self) -> Option<Vec<ActionItem>> {
-        Some(self.forgotten_archives.take()?.into_items(&self.rule, &self.feed.contents().copytools))
+    /// Returns `None` if the listing was not searched, or not read to its end.
+    pub(super) fn finish_search(&mut self, forgotten: &mut ForgottenRequests) -> Option<FinishedSearch> {
+        let RunningSearch { log, predecessors, end } = self.search.take()?;
+        let (mdts, records, reading_time) = end?;
+        let contents = self.feed.contents();
+        let now = self.reconciler.state.lock().clock.now().mono;
+        Some(FinishedSearch {
+            findings: forgotten.update(log, &self.rule, &contents.copytools, mdts, now),
+            records,
+            reading_time,
+            loop_period: contents.loop_period,
+            searched_predecessors: if mdts.is_complete { Some(predecessors) } else { None },
+        })
     }
 
     /// Returns whether the listing has the lists of this MDT.

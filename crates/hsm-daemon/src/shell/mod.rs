@@ -282,7 +282,7 @@ impl Shell {
 
     /// See [`Coordinator::queue_forgotten_archives`].
     pub(crate) fn queue_forgotten_archives(&self, items: Vec<ActionItem>) {
-        if !self.are_outputs_taken.get() {
+        if !items.is_empty() && !self.are_outputs_taken.get() {
             self.step(None, |inner, now| inner.core.queue_forgotten_archives(now, items, &mut inner.effects));
         }
     }
