@@ -51,6 +51,7 @@ pub struct LogSearch {
     waiting_count: u64,
     archive_ids: BTreeSet<u32>,
     has_waiting_own_cancel: bool,
+    started_own_cancels: BTreeMap<RequestKey, u32>,
 }
 
 /// What a listing shows about its MDTs.
@@ -92,7 +93,14 @@ impl LogSearch {
 
         // A cancel has the cookie of the request that it cancels.
         if record.item.action == Action::Cancel {
-            self.has_waiting_own_cancel |= is_waiting && record.item.archive_id == UNSERVED_ARCHIVE_ID;
+            let is_own = record.item.archive_id == UNSERVED_ARCHIVE_ID;
+            self.has_waiting_own_cancel |= is_own && is_waiting;
+            if is_own
+                && record.status == ListedStatus::Started
+                && self.suspects.contains_key(&(key.fid, key.cookie))
+            {
+                *self.started_own_cancels.entry(key).or_default() += 1;
+            }
             return;
         }
         if self.archive_ids.len() < MAX_ARCHIVE_IDS {
@@ -145,6 +153,7 @@ impl LogSearch {
             } else {
                 None
             },
+            started_own_cancels: self.started_own_cancels.clone(),
             archive_ids: self.archive_ids.clone(),
         }
     }

@@ -17,6 +17,9 @@
 //! Step 1 pauses all new requests, because a pass that writes two records for one cancel skips its last record, and
 //! the MDT would send that request twice. If the daemon dies during a repair, the MDT may send the cancel. The
 //! waiting reads then fail as they would have after the timeout, and the file stays released.
+//!
+//! A request can become invalid during the pause. The MDT then forgets the restore again, and also the restores that
+//! have arrived in the pause. All repairs therefore become rare, and then stop, while one restore keeps failing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,8 +38,15 @@ pub const PAUSED_ARCHIVE_IDS: [u32; 2] = [0, UNSERVED_ARCHIVE_ID - 1];
 const LAST_COMMON_ARCHIVE_ID: u32 = 32;
 /// A cancel that still waits after this time is let through, because it sets its restore back in every pass.
 const MAX_CANCEL_WAIT: Duration = Duration::from_secs(300);
-/// The number of repairs of one restore. The MDT can forget the restore again when it sends it.
-const MAX_ATTEMPTS: u32 = 3;
+/// The time between two repairs, by the most failed repairs of any forgotten restore. After more failures, there is no
+/// repair until that restore has been cancelled or has timed out.
+const REPAIR_INTERVALS: [Duration; 5] = [
+    Duration::ZERO,
+    Duration::ZERO,
+    Duration::from_secs(60),
+    Duration::from_secs(300),
+    Duration::from_secs(900),
+];
 
 /// Why forgotten restores cannot be repaired now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,9 +58,11 @@ pub enum Obstacle {
     /// This daemon is not the only registered copytool. Another one could get the cancel, and would not be paused.
     OtherCopytool,
     CoordinatorDisabled,
-    /// `max_requests` leaves no room for a restore and its cancel in one pass.
+    /// `max_requests` leaves no room for a restore and its cancels in one pass.
     NoFreeSlots,
-    /// The MDT has not sent the restores after a repair.
+    /// A cancel of an earlier repair is still waiting.
+    RepairUnfinished,
+    /// A restore is still forgotten after several repairs.
     RepairFailed,
 }
 
@@ -62,8 +74,22 @@ pub struct LogState {
     pub free_slots: u64,
     /// Whether a cancel with [`UNSERVED_ARCHIVE_ID`] is waiting. `None` if the listing cannot show that.
     pub has_waiting_own_cancel: Option<bool>,
+    /// The number of started cancels with [`UNSERVED_ARCHIVE_ID`], for each restore that has any.
+    pub started_own_cancels: BTreeMap<RequestKey, u32>,
     /// The archive ids of the logged requests.
     pub archive_ids: BTreeSet<u32>,
+}
+
+/// The repair of one restore.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Repair {
+    pub restore: ActionItem,
+    /// How often to cancel the restore.
+    ///
+    /// A pass writes only as many records as it has found waiting, and writes the oldest first. The started cancels of
+    /// earlier repairs would use up these writes, and a new cancel would keep waiting. With one new cancel for each
+    /// of them, all are waiting after the two passes of the pause.
+    pub cancels: u32,
 }
 
 /// The state of the repairs of one daemon.
@@ -75,6 +101,7 @@ pub struct RestoreRepairs {
     /// Set while a cancel may be waiting at an MDT.
     cancel_waits_since: Option<Mono>,
     attempts: BTreeMap<RequestKey, u32>,
+    last_repair_at: Option<Mono>,
 }
 
 impl RestoreRepairs {
@@ -84,6 +111,7 @@ impl RestoreRepairs {
             logged_ids: BTreeSet::new(),
             cancel_waits_since: None,
             attempts: BTreeMap::new(),
+            last_repair_at: None,
         }
     }
 
@@ -94,10 +122,10 @@ impl RestoreRepairs {
     /// Returns the obstacle if there are restores, and none can be repaired now.
     pub fn plan(
         &mut self,
-        mut restores: Vec<ActionItem>,
+        restores: Vec<ActionItem>,
         log: &LogState,
         now: Mono,
-    ) -> Result<Vec<ActionItem>, Obstacle> {
+    ) -> Result<Vec<Repair>, Obstacle> {
         // A listing can lack the MDT of an unfinished repair.
         if !self.is_unfinished() {
             self.logged_ids.clear();
@@ -117,28 +145,40 @@ impl RestoreRepairs {
         let forgotten: BTreeSet<RequestKey> = restores.iter().map(ActionItem::key).collect();
         self.attempts.retain(|key, _| forgotten.contains(key));
         if restores.is_empty() {
-            return Ok(restores);
+            return Ok(Vec::new());
         }
         if let Some(obstacle) = log.obstacle {
             return Err(obstacle);
         }
-
-        // Each restore needs a second slot for its cancel.
-        restores.retain(|item| self.attempts.get(&item.key()).is_none_or(|count| *count < MAX_ATTEMPTS));
-        let room = usize::try_from(log.free_slots / 2).unwrap_or(usize::MAX);
-        if room == 0 {
-            return Err(Obstacle::NoFreeSlots);
+        if self.is_unfinished() {
+            return Err(Obstacle::RepairUnfinished);
         }
-        if restores.is_empty() || self.cancel_waits_since.is_some() {
+
+        let failures = forgotten.iter().map(|key| self.failed_repairs(key, log)).max().unwrap_or(0);
+        let interval = REPAIR_INTERVALS.get(failures as usize).ok_or(Obstacle::RepairFailed)?;
+        if self.last_repair_at.is_some_and(|at| now.since(at) < *interval) {
             return Err(Obstacle::RepairFailed);
         }
-        restores.truncate(room);
 
-        for item in &restores {
-            *self.attempts.entry(item.key()).or_default() += 1;
+        let repairs = repairs_for_one_pass(restores, log);
+        if repairs.is_empty() {
+            return Err(Obstacle::NoFreeSlots);
+        }
+
+        for repair in &repairs {
+            *self.attempts.entry(repair.restore.key()).or_default() += 1;
         }
         self.cancel_waits_since = Some(now);
-        Ok(restores)
+        self.last_repair_at = Some(now);
+        Ok(repairs)
+    }
+
+    /// The log also shows the repairs of an earlier daemon, but not those whose cancels the MDT has rejected.
+    fn failed_repairs(&self, restore: &RequestKey, log: &LogState) -> u32 {
+        // The first repair leaves one cancel, and each later one doubles their number.
+        let logged = log.started_own_cancels.get(restore).and_then(|cancels| cancels.checked_ilog2());
+        let counted = self.attempts.get(restore).copied().unwrap_or(0);
+        counted.max(logged.map_or(0, |doublings| doublings + 1))
     }
 
     /// Returns whether a later listing is needed to finish a repair.
@@ -161,4 +201,19 @@ impl RestoreRepairs {
             (true, true) | (false, false) => None,
         }
     }
+}
+
+/// Returns the repairs for which the MDT is sure to take the restores and all their cancels in one pass.
+fn repairs_for_one_pass(restores: Vec<ActionItem>, log: &LogState) -> Vec<Repair> {
+    let mut free_slots = log.free_slots;
+    let mut repairs = Vec::new();
+    for restore in restores {
+        let old_cancels = log.started_own_cancels.get(&restore.key()).copied().unwrap_or(0);
+        let cancels = old_cancels.max(1);
+        if let Some(rest) = free_slots.checked_sub(1 + u64::from(old_cancels) + u64::from(cancels)) {
+            free_slots = rest;
+            repairs.push(Repair { restore, cancels });
+        }
+    }
+    repairs
 }

@@ -1,7 +1,7 @@
 use coordinatool_hsm_protocol::action::Action::{Archive, Cancel, Remove, Restore};
 use coordinatool_hsm_protocol::reconcile::ListedStatus::{Ended, Started, Waiting};
 
-use super::restores::RestoreRepairs;
+use super::restores::{Repair, RestoreRepairs};
 use super::*;
 use crate::adoption::SeenRecords;
 
@@ -188,12 +188,13 @@ fn no_registration_serves_the_cancel_until_it_is_harmless_or_overdue() {
         let mut daemon = Daemon::new();
         let mut repairs = RestoreRepairs::new(configured.to_vec());
         let log = daemon.search(0, &[restore.clone()]).log;
-        assert_eq!(repairs.plan(vec![restore.item.clone()], &log, at(0)), Ok(vec![restore.item.clone()]));
+        let repair = Repair { restore: restore.item.clone(), cancels: 1 };
+        assert_eq!(repairs.plan(vec![restore.item.clone()], &log, at(0)), Ok(vec![repair]));
         assert!(!serves_cancel(&repairs, configured, 0));
 
         // Neither a waiting cancel nor a listing without its MDT ends the repair.
         let log = daemon.search(30, &[restore.clone(), own_cancel(1, 1, Waiting)]).log;
-        assert_eq!(repairs.plan(vec![restore.item.clone()], &log, at(30)), Err(Obstacle::RepairFailed));
+        assert_eq!(repairs.plan(vec![restore.item.clone()], &log, at(30)), Err(Obstacle::RepairUnfinished));
         daemon.mdts.is_complete = false;
         repairs.plan(Vec::new(), &daemon.search(60, &[]).log, at(60)).unwrap();
         assert!(!serves_cancel(&repairs, configured, 299));
@@ -205,12 +206,46 @@ fn no_registration_serves_the_cancel_until_it_is_harmless_or_overdue() {
     }
 }
 
-#[test]
-fn a_restore_that_stays_forgotten_pauses_the_requests_only_three_times() {
+/// Returns the second and the number of cancels of each repair in an hour, if the restore is forgotten every time.
+fn repairs_in_an_hour(are_cancels_logged: bool, restarts_at: Option<u64>) -> Vec<(u64, u32)> {
     let restore = logged(Restore, 1, 1, Started);
-    let log = Daemon::new().search(0, std::slice::from_ref(&restore)).log;
+    let mut records = vec![restore.clone()];
     let mut repairs = RestoreRepairs::new(Vec::new());
-    let plans =
-        [0, 30, 60, 90].map(|second| repairs.plan(vec![restore.item.clone()], &log, at(second)).err());
-    assert_eq!(plans, [None, None, None, Some(Obstacle::RepairFailed)]);
+    let mut made = Vec::new();
+    for second in (0..3600).step_by(30) {
+        if restarts_at == Some(second) {
+            repairs = RestoreRepairs::new(Vec::new());
+        }
+        let log = Daemon::new().search(second, &records).log;
+        match repairs.plan(vec![restore.item.clone()], &log, at(second)) {
+            Ok(plan) => {
+                made.push((second, plan[0].cancels));
+                if are_cancels_logged {
+                    records.extend((0..plan[0].cancels).map(|_| own_cancel(1, 1, Started)));
+                }
+            }
+            Err(obstacle) => assert_eq!(obstacle, Obstacle::RepairFailed),
+        }
+    }
+    made
+}
+
+#[test]
+fn a_restore_that_stays_forgotten_pauses_the_requests_only_five_times() {
+    assert_eq!(repairs_in_an_hour(true, None), [(0, 1), (30, 1), (90, 2), (390, 4), (1290, 8)]);
+    assert_eq!(repairs_in_an_hour(true, Some(600)), [(0, 1), (30, 1), (90, 2), (390, 4), (600, 8)]);
+    assert_eq!(repairs_in_an_hour(false, None), [(0, 1), (30, 1), (90, 1), (390, 1), (1290, 1)]);
+}
+
+#[test]
+fn the_restores_that_a_failed_repair_has_cost_cause_no_further_pause() {
+    let (first, later) = (logged(Restore, 1, 1, Started), logged(Restore, 2, 2, Started));
+    let records = [vec![first.clone(), later.clone()], vec![own_cancel(1, 1, Started); 16]].concat();
+    let mut repairs = RestoreRepairs::new(Vec::new());
+    let log = Daemon::new().search(0, &records).log;
+    assert_eq!(repairs.plan(vec![first.item, later.item.clone()], &log, at(0)), Err(Obstacle::RepairFailed));
+
+    // An administrator has cancelled the first restore.
+    let log = Daemon::new().search(30, &records[1..]).log;
+    assert_eq!(repairs.plan(vec![later.item], &log, at(30)).map(|plan| plan.len()), Ok(1));
 }

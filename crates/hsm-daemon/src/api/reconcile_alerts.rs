@@ -201,7 +201,11 @@ fn stuck_restores_text(stuck: &StuckRestores) -> String {
             "the MDTs have too many requests",
             "Raise mdt.*.hsm.max_requests above the number of waiting and active requests of all MDTs",
         ),
-        Obstacle::RepairFailed => ("its attempts have had no effect", "Wait for hsm.active_request_timeout"),
+        Obstacle::RepairUnfinished => ("an earlier repair has not ended", "Wait five minutes"),
+        Obstacle::RepairFailed => (
+            "its attempts have failed, as they do if files are deleted just after their archive requests",
+            "Set mdt.*.hsm.loop_period to 1. The daemon tries five times within half an hour",
+        ),
     };
     format!(
         "Lustre has started restores ({} in all) without sending them to a copytool (LU-16188), so readers hang, for \

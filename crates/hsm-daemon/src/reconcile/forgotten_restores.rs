@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_core::forgotten::restores::{
-    LogState, Obstacle, PAUSED_ARCHIVE_IDS, RestoreRepairs, UNSERVED_ARCHIVE_ID,
+    LogState, Obstacle, PAUSED_ARCHIVE_IDS, Repair, RestoreRepairs, UNSERVED_ARCHIVE_ID,
 };
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_lustre::link::CurrentMount;
@@ -101,10 +101,10 @@ impl Worker {
         let stuck = stuck.map(|(obstacle, example)| StuckRestores { count, example, obstacle: *obstacle });
         self.publish(stuck, count > 0 || self.repairs.is_unfinished());
 
-        if let Ok(restores) = plan
-            && !restores.is_empty()
+        if let Ok(repairs) = plan
+            && !repairs.is_empty()
         {
-            self.cancel_while_paused(&restores, search.loop_period);
+            self.cancel_while_paused(&repairs, search.loop_period);
             self.repaired_at = Some(Instant::now());
         }
     }
@@ -122,7 +122,7 @@ impl Worker {
     }
 
     /// Performs step 1 of a repair.
-    fn cancel_while_paused(&self, restores: &[ActionItem], loop_period: Option<Duration>) {
+    fn cancel_while_paused(&self, repairs: &[Repair], loop_period: Option<Duration>) {
         // With the ordinary registration, the MDT would send the cancels.
         if !self.mount.register_for(Some(PAUSED_ARCHIVE_IDS.into())) {
             return tracing::warn!(
@@ -131,14 +131,15 @@ impl Worker {
         }
 
         let mount = self.mount.get();
-        for item in restores {
-            let key = item.key();
+        for Repair { restore, cancels } in repairs {
+            let key = restore.key();
             tracing::warn!(
                 event = "restore_forgotten",
                 %key,
                 "the MDT has started a restore without sending it (LU-16188); making the MDT send it"
             );
-            if let Err(error) = mount.cancel(item.fid, UNSERVED_ARCHIVE_ID) {
+            if let Err(error) = (0..*cancels).try_for_each(|_| mount.cancel(restore.fid, UNSERVED_ARCHIVE_ID))
+            {
                 tracing::warn!(%key, "cannot repair the forgotten restore: {error}");
             }
         }
