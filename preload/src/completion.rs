@@ -43,8 +43,12 @@ pub(crate) unsafe fn end(
     let is_restored = attempt.action == abi::HSMA_RESTORE && errval == 0 && !handle.is_unregistered();
     // SAFETY: `hcp` comes from the real begin and has not been freed.
     let volatile = if is_restored { unsafe { volatile_file(hcp) } } else { None };
-    let has_wrong_size = volatile.as_ref().is_some_and(|volatile| restored_wrong_size(attempt, volatile));
-    let errval = match errval {
+    let released = if is_restored { guards::open(attempt) } else { Ok(None) };
+    let has_wrong_size = match (&released, &volatile) {
+        (Ok(Some(released)), Some(volatile)) => restored_wrong_size(attempt, released, volatile),
+        _ => false,
+    };
+    let mut errval = match errval {
         // A cancel shares its cookie with the cancelled request, so the MDT would treat a successful
         // cancel as that request's success. It would then mark a file as archived that has no copy.
         0 if is_cancel => libc::ECANCELED,
@@ -65,6 +69,10 @@ pub(crate) unsafe fn end(
         let rc = call_real(0, if errval == 0 { libc::ESTALE } else { errval });
         report_withheld(attempt, reason, errval, rc)
     } else {
+        // This check comes last, because the lease may have been awaited for long.
+        if errval == 0 {
+            errval = guards::errno_of_restore(attempt, released);
+        }
         let rc = call_real(hp_flags, archive_error::for_mdt(attempt, errval));
         // SAFETY: `phcp` is valid, as above. The real end sets it to null when it frees the handle.
         if rc == -libc::EINVAL && unsafe { *phcp } == hcp && !hcp.is_null() {
@@ -114,9 +122,9 @@ unsafe fn volatile_file(hcp: *const Hcp) -> Option<File> {
 }
 
 /// Returns whether a restore did not write the file's size at release, and logs the sizes if so.
-fn restored_wrong_size(attempt: &Attempt, volatile: &File) -> bool {
+fn restored_wrong_size(attempt: &Attempt, released: &File, volatile: &File) -> bool {
     let fid = attempt.key.fid;
-    let mismatch = restore_size::mismatch(attempt.handle, fid, volatile);
+    let mismatch = restore_size::mismatch(released, volatile);
     let Some(Mismatch { released_bytes, restored_bytes }) = mismatch else { return false };
     let text = format!(
         "restore of {fid} failed: the copy has {restored_bytes} bytes, but the file had {released_bytes} \

@@ -63,7 +63,8 @@ fn open_and_prevent_release(attempt: &Attempt) -> Result<Option<File>, GuardErro
     Ok(Some(file))
 }
 
-fn open(attempt: &Attempt) -> io::Result<Option<File>> {
+/// Returns `None` if the file is deleted.
+pub(crate) fn open(attempt: &Attempt) -> io::Result<Option<File>> {
     match attempt.handle.open_file(attempt.key.fid) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -123,6 +124,20 @@ pub(crate) fn confirm_request(attempt: &Attempt) -> io::Result<()> {
         Some(file) => guards::confirm_request(&file, attempt.handle.shared.search_budget(), clock::now),
         None => Ok(()),
     }
+}
+
+/// Returns 0 if this restore may begin or succeed, or else the errno to report. `file` is from [`open`].
+///
+/// This closes the file, because Lustre before 2.15 cannot release an open file.
+pub(crate) fn errno_of_restore(attempt: &Attempt, file: io::Result<Option<File>>) -> c_int {
+    let result = match file {
+        Ok(Some(file)) => guards::confirm_released(&file),
+        Ok(None) => Ok(()),
+        Err(source) => Err(GuardError::Lustre { operation: "open the file", source }),
+    };
+    let Err(error) = result else { return 0 };
+    log::line(Level::Warn, &format!("not restoring {}: {error}", attempt.key.fid));
+    error.errno()
 }
 
 /// Protects the file of an attempt whose success the MDT does not learn. Another mover may have archived the file

@@ -278,7 +278,7 @@ fn run_blocking_task(handle: &'static Handle, task: BlockingTask) {
 /// Begins an action through the real library if its request is still assigned to this mover.
 ///
 /// Otherwise it returns ECANCELED, even if `is_error` is set, so that nothing is reported to the MDT. The REMOVE
-/// of a released file fails with EBUSY.
+/// of a released file fails with EBUSY, and the RESTORE of any other file with ECANCELED.
 ///
 /// # Safety
 ///
@@ -328,6 +328,12 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         // The mount point can have an old copy. This error passes the restore to the archive's other movers.
         if attempt.action == abi::HSMA_RESTORE && !is_error && handle.has_lost_archive() {
             return -libc::ENOENT;
+        }
+        if attempt.action == abi::HSMA_RESTORE && !is_error {
+            let errno = guards::errno_of_restore(&attempt, guards::open(&attempt));
+            if errno != 0 {
+                return -errno;
+            }
         }
 
         // From here on, a cancel of this REMOVE is ignored: see `Withhold::RemoveIsRunning`.

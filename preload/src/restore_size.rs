@@ -13,10 +13,7 @@
 use std::fs::File;
 use std::os::fd::AsRawFd;
 
-use lustreapi_sys::Fid;
 use lustreapi_sys::xattr::{SOM_BYTES, strict_size};
-
-use crate::handle::Handle;
 
 /// Has a directory for each Lustre mount (lproc_llite.c `lprocfs_llite_obd_vars`).
 const CLIENT_PARAMETERS: &str = "/sys/kernel/debug/lustre/llite";
@@ -32,9 +29,9 @@ pub(crate) struct Mismatch {
 
 /// Returns the sizes if the restored data does not have the size of the file at its release. Returns `None`
 /// otherwise, or if a size is unknown.
-pub(crate) fn mismatch(handle: &Handle, fid: Fid, volatile: &File) -> Option<Mismatch> {
+pub(crate) fn mismatch(released: &File, volatile: &File) -> Option<Mismatch> {
     let restored_bytes = volatile.metadata().ok()?.len();
-    let released_bytes = size_at_release(handle, fid)?;
+    let released_bytes = size_at_release(released)?;
     if restored_bytes == released_bytes || (restored_bytes > released_bytes && has_writable_cache()) {
         return None;
     }
@@ -53,8 +50,7 @@ fn lists_writable_cache(listing: &str) -> bool {
     listing.lines().filter_map(|line| line.trim().strip_prefix("rwid: ")).any(|id| id != "0")
 }
 
-fn size_at_release(handle: &Handle, fid: Fid) -> Option<u64> {
-    let file = handle.open_file(fid).ok()?;
+fn size_at_release(file: &File) -> Option<u64> {
     let mut som = [0u8; SOM_BYTES];
     // SAFETY: the name is NUL-terminated, and the buffer has the given length.
     let len = unsafe {

@@ -4,6 +4,7 @@
 mod adoption;
 mod alerts;
 mod api;
+mod cancelled_restores;
 mod captured;
 mod copy_audit;
 mod copytools;

@@ -34,11 +34,13 @@ pub enum LoggedRequest {
     Other,
 }
 
-/// Why a file could not be protected from a release.
+/// Why a request must not go on.
 #[derive(Debug, thiserror::Error)]
 pub enum GuardError {
     #[error("the file is released, so its copy is its only data")]
     Released,
+    #[error("another request has restored the file, and users may have changed it since")]
+    AlreadyRestored,
     #[error("cannot {operation}: {source}")]
     Lustre { operation: &'static str, source: io::Error },
 }
@@ -47,6 +49,8 @@ impl GuardError {
     pub fn errno(&self) -> i32 {
         match self {
             Self::Released => libc::EBUSY,
+            // The daemon does not list a cancelled request as failed.
+            Self::AlreadyRestored => libc::ECANCELED,
             Self::Lustre { source, .. } => source.raw_os_error().unwrap_or(libc::EIO),
         }
     }
@@ -76,6 +80,22 @@ pub fn prevent_release(file: &impl HsmFile) -> Result<(), GuardError> {
         return Err(GuardError::Released);
     }
     Ok(())
+}
+
+/// Fails if the file is no longer released. Call it when a restore begins, and just before reporting its success.
+///
+/// A cancel or a purge unlocks a file while its restore is running, so a second restore can overtake that one or
+/// follow it. The MDT accepts both, and the later one would replace what users have written in between
+/// (`mdt_agent_record_update_cb`, `hsm_swap_layouts`). The check at the end is not enough, because the file can be
+/// archived and released again while the old copy is being read.
+pub fn confirm_released(file: &impl HsmFile) -> Result<(), GuardError> {
+    match file.flags() {
+        Ok(flags) if flags & HS_RELEASED == 0 => Err(GuardError::AlreadyRestored),
+        Ok(_) => Ok(()),
+        // The file is deleted, so the MDT has no data to replace.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(failed("read the HSM state")(error)),
+    }
 }
 
 /// How [`distrust_copy`] has protected a file.

@@ -52,6 +52,11 @@ impl<'a> ModelFile<'a> {
         }
     }
 
+    /// Makes the check before the success of a RESTORE is reported. Returns an errno, or 0.
+    pub(crate) fn confirm_released(&self) -> i32 {
+        guards::confirm_released(self).map_or_else(|error| error.errno(), |()| 0)
+    }
+
     fn change_flags(&self, set: u32, clear: u32) -> io::Result<()> {
         let set = StateSet { set: set.into(), clear: clear.into(), archive_id: None };
         self.call(Call::StateSet { fid: self.fid, set }).map(drop)

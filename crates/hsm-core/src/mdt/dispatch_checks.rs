@@ -201,6 +201,8 @@ impl Mdt {
         let may_be_archived = is_archive
             && (request.has(MAY_PREDATE_DAEMON)
                 || self.recent_changes.may_have_changed(request.fid, request.queued));
+        let may_be_restored =
+            request.kind == Kind::Restore && self.recent_changes.may_be_restored(request.fid, request.queued);
 
         RequestFacts {
             kind: request.kind,
@@ -211,6 +213,7 @@ impl Mdt {
             may_be_purged,
             may_be_forgotten,
             may_be_archived,
+            may_be_restored,
             cookie_is_unverified: self.reused_cookies.is_in_doubt(handle),
             is_copy_gone,
             lacks_copy: is_archive && self.removed_copies.contains(request.fid),
@@ -246,7 +249,7 @@ impl Mdt {
             return false;
         }
 
-        // The replies are stale if an ARCHIVE or a REMOVE of the file has ended since the queries were sent.
+        // The replies are stale if another request of the file has ended since the queries were sent.
         let changed = self.recent_changes.changed_at(cx.table.at(handle).fid);
         let is_recent = check.sent_at + CHECK_LIFETIME >= cx.now.mono;
         is_recent && changed.is_none_or(|changed| check.sent_at >= changed)
@@ -549,7 +552,7 @@ fn reject_request(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
         (_, ECANCELED) => {
             tracing::info!(
                 %key,
-                "not dispatching the request: it was cancelled, or its MDT's requests were purged"
+                "not dispatching the request: it was cancelled or purged, or its file is already restored"
             )
         }
 

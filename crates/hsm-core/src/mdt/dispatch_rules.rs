@@ -7,6 +7,8 @@
 //! - A second ARCHIVE of an archived file overwrites or duplicates its copy in the back end. If it fails, it
 //!   can also leave a released file dirty, which cannot be restored.
 //! - A REMOVE that is older than an ARCHIVE of its file deletes a copy that the user has asked for.
+//! - A second RESTORE replaces what users have written since the first one. A file can have two, because a cancel
+//!   or a purge unlocks the file while its restore is still running (`mdt_agent_record_update_cb`).
 //! - The MDT sets the flag `exists` when it sends an ARCHIVE, and a successful REMOVE clears it
 //!   (`mdt_hsm_add_hal`, `hsm_cdt_request_completed`). If the ARCHIVE succeeds after that, the file is
 //!   archived without the flag. Lustre then never marks it dirty (`mdt_add_dirty_flag`), so it is never
@@ -57,6 +59,8 @@ pub(crate) struct RequestFacts {
     pub(super) may_be_forgotten: bool,
     /// Another ARCHIVE or a REMOVE of the same file may have ended while this ARCHIVE waited.
     pub(super) may_be_archived: bool,
+    /// Another RESTORE of the same file may have ended while this RESTORE waited.
+    pub(super) may_be_restored: bool,
     /// The cookie may belong to another request by now.
     pub(super) cookie_is_unverified: bool,
     /// A REMOVE of a copy that is known to be gone.
@@ -75,7 +79,7 @@ impl RequestFacts {
         let state = match self.kind {
             Kind::Remove => true,
             Kind::Archive => self.may_be_archived || self.awaits_error_completion,
-            Kind::Restore => self.may_be_duplicate,
+            Kind::Restore => self.may_be_duplicate || self.may_be_restored,
         };
         let keepalive = self.kind == Kind::Remove
             || self.may_be_duplicate
@@ -125,9 +129,9 @@ impl RequestFacts {
                 CheckResult::CopyAlreadyGone
             }
             Some(Err(ENOENT)) => CheckResult::Dispatch,
-            // For a restore, the file's state matters only if the MDT does not know the request. The MDT
+            // For a file's only restore, the state matters only if the MDT does not know the request. The MDT
             // knows this restore, so the failed query is ignored.
-            Some(Err(_)) if self.kind == Kind::Restore => CheckResult::Dispatch,
+            Some(Err(_)) if self.kind == Kind::Restore && !self.may_be_restored => CheckResult::Dispatch,
             Some(Err(_)) => CheckResult::RepeatLater,
         }
     }
@@ -155,6 +159,9 @@ impl RequestFacts {
             Kind::Archive if self.is_archived(state) => CheckResult::Fail(EALREADY),
             // A REMOVE has cleared the flag `exists` since the MDT sent this ARCHIVE.
             Kind::Archive if state.states & (HS_EXISTS | HS_ARCHIVED) == 0 => CheckResult::ReplaceArchive,
+
+            // The file has its data, so nothing has failed that an operator should retry.
+            Kind::Restore if self.may_be_restored && !state.is_released() => CheckResult::Fail(ECANCELED),
 
             Kind::Remove | Kind::Archive | Kind::Restore => CheckResult::Dispatch,
         }
@@ -209,6 +216,7 @@ mod tests {
             may_be_purged: false,
             may_be_forgotten: false,
             may_be_archived: false,
+            may_be_restored: false,
             cookie_is_unverified: false,
             is_copy_gone: false,
             lacks_copy: false,

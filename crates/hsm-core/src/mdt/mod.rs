@@ -203,6 +203,9 @@ impl Mdt {
             };
             self.recent_changes.archive_stopped(request.fid, archive);
         }
+        if request.kind == Kind::Restore && cx.table.has_several_restores(request.fid) {
+            self.recent_changes.restore_stopped(request.fid, cx.now.mono);
+        }
     }
 
     /// Updates the state for a request that has left the table.

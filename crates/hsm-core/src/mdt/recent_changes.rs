@@ -1,4 +1,4 @@
-//! Remembers the files whose HSM state an ARCHIVE or a REMOVE may have changed recently.
+//! Remembers the files whose HSM state a request may have changed recently.
 
 use coordinatool_base::time::Mono;
 use lustreapi_sys::Fid;
@@ -24,6 +24,8 @@ pub(super) struct RecentChanges {
     files: Recent<Fid, Change>,
     /// `files` has every change after this time. Older entries have been evicted.
     since: Mono,
+    /// When a RESTORE has stopped while its file had another one. That is rare, so other changes must not evict it.
+    second_restores: Recent<Fid, Mono>,
 }
 
 impl RecentChanges {
@@ -31,6 +33,11 @@ impl RecentChanges {
     /// daemon started.
     pub(super) fn may_have_changed(&self, fid: Fid, after: Mono) -> bool {
         after < self.since || self.changed_at(fid).is_some()
+    }
+
+    /// Returns whether a RESTORE of the file has stopped since another one was queued at `queued`.
+    pub(super) fn may_be_restored(&self, fid: Fid, queued: Mono) -> bool {
+        self.second_restores.get(&fid).is_some_and(|stopped| stopped >= queued)
     }
 
     pub(super) fn changed_at(&self, fid: Fid) -> Option<Mono> {
@@ -43,6 +50,12 @@ impl RecentChanges {
 
     pub(super) fn archive_stopped(&mut self, fid: Fid, archive: StoppedArchive) {
         self.add(fid, Change { at: archive.stopped, last_archive: Some(archive) });
+    }
+
+    /// Call this if the file has another RESTORE.
+    pub(super) fn restore_stopped(&mut self, fid: Fid, at: Mono) {
+        self.second_restores.add(fid, at);
+        self.file_changed(fid, at);
     }
 
     pub(super) fn file_changed(&mut self, fid: Fid, at: Mono) {

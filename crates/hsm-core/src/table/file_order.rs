@@ -71,6 +71,10 @@ impl Table {
             || self.requests_of(fid, Kind::Archive, 0..=u64::MAX).any(|archive| archive != handle)
     }
 
+    pub(crate) fn has_several_restores(&self, fid: Fid) -> bool {
+        self.by_file.has_several(fid) && self.requests_of(fid, Kind::Restore, 0..=u64::MAX).nth(1).is_some()
+    }
+
     /// Returns the running ARCHIVEs of the file if the file also has a RESTORE. These ARCHIVEs block when
     /// they read the released file.
     pub(crate) fn archives_awaiting_restore(&self, fid: Fid) -> Vec<Handle> {

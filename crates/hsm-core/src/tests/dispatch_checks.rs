@@ -46,6 +46,25 @@ fn a_remove_of_a_released_file_fails() {
 }
 
 #[test]
+fn the_second_restore_of_a_file_is_sent_only_if_the_file_is_still_released() {
+    let state = |states| Ok(FileState { states: states | HS_EXISTS | HS_ARCHIVED, archive_id: 1 });
+    for (reply, sent, ended) in [
+        (state(HS_RELEASED), vec![100], vec![]),
+        (state(0), vec![], vec![(100, ECANCELED)]),
+        (Err(EIO), vec![], vec![]),
+    ] {
+        let mut s = Session::with_mover(asking());
+        s.lustre(vec![restore(1, ""), item(Action::Restore, 1, 100, "")]);
+        assert_eq!(s.work(1, ANY), [1]);
+        s.recv(1, ANY);
+        assert_eq!(questions(&s.done(1, 1, 1, 0)), [("state", 100)]);
+
+        let effects = s.file_state(of_file(1, 100), reply);
+        assert_eq!((cookies(&effects, 1), completions(&effects)), (sent, ended), "{reply:?}");
+    }
+}
+
+#[test]
 fn requests_are_not_checked_without_lustre() {
     let mut s = Session::with_mover(config());
     s.lustre(vec![remove(1, "")]);

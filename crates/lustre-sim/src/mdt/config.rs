@@ -45,8 +45,9 @@ impl Default for FsConfig {
 /// The behaviors that differ between Lustre versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Behaviour {
-    /// Sending a CANCEL for a request that never started marks the request's record CANCELED (up to 2.16), and
-    /// fails the readers of a restore (LU-15145, since 2.15). Since 2.17, only the CANCEL is sent.
+    /// Sending a CANCEL for a request that never started marks the request's record CANCELED (up to 2.16). Every
+    /// CANCEL of a restore unlocks the file and fails its readers (LU-15145, since 2.15). Since 2.17, only the CANCEL
+    /// is sent.
     pub cancel_marks_waiting: bool,
     /// A list with an invalid request is not sent, but its other requests become STARTED (LU-16188, up to 2.15).
     pub invalid_request_drops_list: bool,

@@ -362,6 +362,11 @@ impl Mdt {
                     &written,
                     StatusDetails { errno: Some(Errno::CANCELED), by: None, bytes },
                 );
+
+                // The restore stays active without its lock (`mdt_agent_record_update_cb`).
+                if self.config.behaviour.cancel_marks_waiting && written.action == Action::Restore {
+                    self.end_restore(written.fid, effects);
+                }
                 continue;
             }
             match self.files.get_mut(&record.fid) {

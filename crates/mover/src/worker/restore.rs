@@ -15,7 +15,11 @@ use super::{
 
 impl<P: MoverProcess> Worker<'_, P> {
     pub(super) fn restore(&self) -> Result<MdtReply> {
-        let volatile = match self.fill_volatile() {
+        self.confirm_request_with_mdt()?;
+        let released = self.open_file()?;
+        self.confirm_released(&released)?;
+
+        let volatile = match self.fill_volatile(&released) {
             Err(Error::Cold(mut copy)) => {
                 self.recall_if_permitted(&mut copy)?;
                 return Err(Error::Cold(copy));
@@ -24,6 +28,10 @@ impl<P: MoverProcess> Worker<'_, P> {
         };
         volatile.finish().or_cannot("sync the restored data")?;
         self.check_may_report_success()?;
+
+        // Close the file before reporting the success, because Lustre before 2.15 cannot release an open file.
+        self.confirm_released(&released)?;
+        drop(released);
 
         // A restarted MDT may have given our cookie to the restore of another file, and that file would get
         // our data. A progress report binds the restore with this cookie to our file's FID. The MDT then
@@ -37,6 +45,13 @@ impl<P: MoverProcess> Worker<'_, P> {
             _ = self.restored.set(volatile);
         }
         Ok(reply)
+    }
+
+    fn confirm_released(&self, file: &FileOf<P>) -> Result<()> {
+        guards::confirm_released(file).map_err(|error| {
+            tracing::warn!("not restoring {}: {error}", self.item.fid);
+            Error::Lustre { errno: error.errno(), message: error.to_string() }
+        })
     }
 
     /// Call this after reporting the result of [`Self::run`]. Does nothing unless a restore has succeeded.
@@ -79,20 +94,18 @@ impl<P: MoverProcess> Worker<'_, P> {
     ///
     /// This also updates the released file's reference, and repairs a missing or damaged copy in the other
     /// destination. A failure of either is only logged.
-    fn fill_volatile(&self) -> Result<VolatileOf<P>> {
+    fn fill_volatile(&self, released: &FileOf<P>) -> Result<VolatileOf<P>> {
         let fid = self.item.fid;
-        self.confirm_request_with_mdt()?;
-        let released = self.open_file()?;
 
         // The file's reference is an xattr that names the archived version. Only that version may be
         // restored.
-        let references = References::read(&released, fid)?;
-        let mut metadata = self.read_metadata(&released, &references)?;
-        let expected = expected_copy(&released, fid, &metadata)?;
+        let references = References::read(released, fid)?;
+        let mut metadata = self.read_metadata(released, &references)?;
+        let expected = expected_copy(released, fid, &metadata)?;
         let sources = self.own_archive()?.find_restore_sources(fid, &expected)?;
         metadata.layout = self.stored_layout(&sources)?;
 
-        let volatile = self.create_volatile(&released, &metadata)?;
+        let volatile = self.create_volatile(released, &metadata)?;
         let copy_passes = 1;
         self.begin_transfer(&metadata, copy_passes);
         let restored = sources.restore(volatile.data(), &self.attempt.control)?;
@@ -100,7 +113,7 @@ impl<P: MoverProcess> Worker<'_, P> {
         // A failure to store the new reference is only logged, because the restored data is correct. The next
         // restore can then make fewer checks.
         if let Some(version) = restored.new_reference(&metadata)
-            && let Err(error) = references.replace(&released, fid, version)
+            && let Err(error) = references.replace(released, fid, version)
         {
             tracing::warn!("restored {fid}, but {error}");
         }
@@ -110,7 +123,7 @@ impl<P: MoverProcess> Worker<'_, P> {
             tracing::warn!("restored {fid} from {}, but {fault}", restored.copy.location);
         }
         if restored.needs_repair()
-            && let Err(error) = self.repair(&restored, &released, &volatile, metadata)
+            && let Err(error) = self.repair(&restored, released, &volatile, metadata)
         {
             tracing::error!("cannot repair the missing or damaged copy of {fid}: {error}");
         }

@@ -325,6 +325,9 @@ impl World {
                     return self.end(mover, number);
                 }
             }
+            if self.guard_restore(mover, number) != 0 {
+                return self.end(mover, number);
+            }
 
             // A paused mover may read a request from an earlier daemon process that the current process has
             // no record of. Skip the checks in that case.
@@ -528,6 +531,7 @@ impl World {
 
     /// Sends the completion of an action to the MDT.
     pub(super) fn end(&mut self, mover: usize, number: u64) -> Result {
+        self.guard_restore(mover, number);
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number) else { return Ok(()) };
         if self.withholds_error(mover, &attempt.item, attempt.error) {

@@ -85,6 +85,23 @@ impl World {
         errno
     }
 
+    /// Fails a RESTORE whose file is no longer released, unless the mover has the C library. Returns the errno of that
+    /// failure, or 0.
+    pub(super) fn guard_restore(&mut self, mover: usize, number: u64) -> i32 {
+        let state = &self.movers[mover];
+        let Some(attempt) = state.attempts.get(&number) else { return 0 };
+        let (client, fid) = (state.client, attempt.item.fid);
+        let is_running_restore = attempt.item.action == Action::Restore && attempt.error == 0;
+
+        // An MDT that is down has forgotten the request, and rejects the completion.
+        if !is_running_restore || state.plan.c_library || !self.is_up(fid) {
+            return 0;
+        }
+        let errno = self.model_file(client, fid).confirm_released();
+        self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.error = errno);
+        errno
+    }
+
     /// Closes the files that an attempt has open.
     pub(super) fn close_files(&mut self, client: ClientId, attempt: &Attempt) {
         if let Some(fid) = attempt.volatile {
