@@ -144,6 +144,12 @@ impl LogSearch {
         } else {
             None
         };
+
+        // `hsm.active_requests` can come after the log, and a newer request after the cancels.
+        let mut started_own_cancels = self.started_own_cancels.clone();
+        started_own_cancels
+            .retain(|key, _| matches!(self.suspects.get(&(key.fid, key.cookie)), Some(Some(_))));
+
         LogState {
             obstacle,
             free_slots: self.free_slots(mdts),
@@ -153,7 +159,7 @@ impl LogSearch {
             } else {
                 None
             },
-            started_own_cancels: self.started_own_cancels.clone(),
+            started_own_cancels,
             archive_ids: self.archive_ids.clone(),
         }
     }

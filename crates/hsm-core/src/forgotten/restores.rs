@@ -74,7 +74,7 @@ pub struct LogState {
     pub free_slots: u64,
     /// Whether a cancel with [`UNSERVED_ARCHIVE_ID`] is waiting. `None` if the listing cannot show that.
     pub has_waiting_own_cancel: Option<bool>,
-    /// The number of started cancels with [`UNSERVED_ARCHIVE_ID`], for each restore that has any.
+    /// The number of started cancels with [`UNSERVED_ARCHIVE_ID`], for each suspected restore that has any.
     pub started_own_cancels: BTreeMap<RequestKey, u32>,
     /// The archive ids of the logged requests.
     pub archive_ids: BTreeSet<u32>,
@@ -154,7 +154,9 @@ impl RestoreRepairs {
             return Err(Obstacle::RepairUnfinished);
         }
 
-        let failures = forgotten.iter().map(|key| self.failed_repairs(key, log)).max().unwrap_or(0);
+        // A restore that has just been forgotten again counts although it is not confirmed yet.
+        let suspects = forgotten.iter().chain(log.started_own_cancels.keys());
+        let failures = suspects.map(|key| self.failed_repairs(key, log)).max().unwrap_or(0);
         let interval = REPAIR_INTERVALS.get(failures as usize).ok_or(Obstacle::RepairFailed)?;
         if self.last_repair_at.is_some_and(|at| now.since(at) < *interval) {
             return Err(Obstacle::RepairFailed);

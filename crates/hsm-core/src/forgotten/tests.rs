@@ -244,6 +244,14 @@ fn the_restores_that_a_failed_repair_has_cost_cause_no_further_pause() {
     let mut repairs = RestoreRepairs::new(Vec::new());
     let log = Daemon::new().search(0, &records).log;
     assert_eq!(repairs.plan(vec![first.item, later.item.clone()], &log, at(0)), Err(Obstacle::RepairFailed));
+    assert_eq!(
+        repairs.plan(vec![later.item.clone()], &log, at(0)),
+        Err(Obstacle::RepairFailed),
+        "unconfirmed"
+    );
+
+    let log = Daemon::new().search(30, &[&records[..], &[active(Restore, 1, 1)]].concat()).log;
+    assert!(log.started_own_cancels.is_empty(), "a running restore has been repaired");
 
     // An administrator has cancelled the first restore.
     let log = Daemon::new().search(30, &records[1..]).log;
