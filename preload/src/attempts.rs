@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicI32, AtomicPtr, AtomicU32, AtomicU64, AtomicUsize,
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_mover_link::guards::Release;
 use lustreapi_sys::{Fid, abi};
 
 use crate::handle::Handle;
@@ -25,6 +26,8 @@ pub(crate) struct Attempt {
     /// The process that began the attempt.
     pub pid: i32,
     pub began_at: Mono,
+    /// For a restore, the file's release when the attempt began.
+    pub release: Release,
     /// The copytool that runs the attempt.
     pub handle: &'static Handle,
 }
@@ -48,6 +51,7 @@ struct Node {
     generation: AtomicU64,
     pid: AtomicI32,
     began_at: AtomicU64,
+    release: AtomicU64,
     handle: AtomicPtr<Handle>,
     next: *mut Node,
 }
@@ -82,6 +86,7 @@ impl Node {
         self.generation.store(attempt.generation, Ordering::Relaxed);
         self.pid.store(attempt.pid, Ordering::Relaxed);
         self.began_at.store(attempt.began_at.0, Ordering::Relaxed);
+        self.release.store(attempt.release.0, Ordering::Relaxed);
         self.handle.store(ptr::from_ref(attempt.handle).cast_mut(), Ordering::Relaxed);
     }
 
@@ -96,6 +101,7 @@ impl Node {
             generation: self.generation.load(Ordering::Relaxed),
             pid: self.pid.load(Ordering::Relaxed),
             began_at: Mono(self.began_at.load(Ordering::Relaxed)),
+            release: Release(self.release.load(Ordering::Relaxed)),
             handle,
         })
     }
@@ -145,6 +151,7 @@ fn add_claimed_node(bucket: &'static AtomicPtr<Node>) -> &'static Node {
         generation: AtomicU64::new(0),
         pid: AtomicI32::new(0),
         began_at: AtomicU64::new(0),
+        release: AtomicU64::new(0),
         handle: AtomicPtr::new(ptr::null_mut()),
         next: ptr::null_mut(),
     }));

@@ -71,7 +71,7 @@ pub(crate) unsafe fn end(
     } else {
         // This check comes last, because the lease may have been awaited for long.
         if errval == 0 {
-            errval = guards::errno_of_restore(attempt, released);
+            errval = guards::end_restore(attempt, released);
         }
         let rc = call_real(hp_flags, archive_error::for_mdt(attempt, errval));
         // SAFETY: `phcp` is valid, as above. The real end sets it to null when it frees the handle.

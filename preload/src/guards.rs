@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd, IntoRawFd};
 
 use coordinatool_hsm_protocol::shim::Level;
-use coordinatool_mover_link::guards::{self, GuardError, MIN_COOKIE_REUSE_TIME, Protection};
+use coordinatool_mover_link::guards::{self, GuardError, MIN_COOKIE_REUSE_TIME, Protection, Release};
 use lustreapi_sys::abi;
 
 use crate::attempts::Attempt;
@@ -126,16 +126,30 @@ pub(crate) fn confirm_request(attempt: &Attempt) -> io::Result<()> {
     }
 }
 
-/// Returns 0 if this restore may begin or succeed, or else the errno to report. `file` is from [`open`].
+/// Returns the release that a restore is about to end, or the errno with which the restore must fail.
+pub(crate) fn begin_restore(attempt: &Attempt) -> Result<Release, c_int> {
+    let release = match open(attempt) {
+        Ok(Some(file)) => guards::current_release(&file),
+        Ok(None) => Ok(None),
+        Err(source) => Err(GuardError::Lustre { operation: "open the file", source }),
+    };
+    release.map(Option::unwrap_or_default).map_err(|error| refuse_restore(attempt, &error))
+}
+
+/// Returns 0 if this restore may succeed, or else the errno to report. `file` is from [`open`].
 ///
 /// This closes the file, because Lustre before 2.15 cannot release an open file.
-pub(crate) fn errno_of_restore(attempt: &Attempt, file: io::Result<Option<File>>) -> c_int {
+pub(crate) fn end_restore(attempt: &Attempt, file: io::Result<Option<File>>) -> c_int {
     let result = match file {
-        Ok(Some(file)) => guards::confirm_released(&file),
+        Ok(Some(file)) => guards::confirm_release(&file, attempt.release),
         Ok(None) => Ok(()),
         Err(source) => Err(GuardError::Lustre { operation: "open the file", source }),
     };
-    let Err(error) = result else { return 0 };
+    result.map_or_else(|error| refuse_restore(attempt, &error), |()| 0)
+}
+
+/// Logs why a restore must not go on, and returns its errno.
+fn refuse_restore(attempt: &Attempt, error: &GuardError) -> c_int {
     log::line(Level::Warn, &format!("not restoring {}: {error}", attempt.key.fid));
     error.errno()
 }

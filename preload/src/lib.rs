@@ -41,6 +41,7 @@ use attempts::Attempt;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::completion::LEASE_WAIT_TIMEOUT;
+use coordinatool_mover_link::guards::Release;
 use engine::{BlockingTask, Engine, NameLookup};
 use handle::Handle;
 use lustreapi_sys::abi::{self, hsm_action_item, hsm_action_list, hsm_extent, hsm_progress, lu_fid};
@@ -306,13 +307,14 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
 
         // SAFETY: the caller passes an item, which always includes the fixed-size header.
         let hai = unsafe { hai.read_unaligned() };
-        let attempt = Attempt {
+        let mut attempt = Attempt {
             key: RequestKey { cookie: hai.hai_cookie, fid: hai.hai_fid.into() },
             dfid: hai.hai_dfid.into(),
             action: hai.hai_action,
             generation: handle.shared.generation(),
             pid: clock::pid(),
             began_at: clock::now(),
+            release: Release::default(),
             handle,
         };
         if handle.is_unregistered() {
@@ -330,9 +332,9 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
             return -libc::ENOENT;
         }
         if attempt.action == abi::HSMA_RESTORE && !is_error {
-            let errno = guards::errno_of_restore(&attempt, guards::open(&attempt));
-            if errno != 0 {
-                return -errno;
+            match guards::begin_restore(&attempt) {
+                Ok(release) => attempt.release = release,
+                Err(errno) => return -errno,
             }
         }
 

@@ -38,21 +38,38 @@ fn write_when_restored(bed: &Testbed, file: &FileSet<'_>) {
     fs::write(file.path(0), NEW_CONTENT).unwrap();
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Afterwards {
+    StaysRestored,
+    IsReleasedAgain,
+}
+
 /// Lets a copytool that is registered beside the daemon restore the file, and changes the file.
-fn overtake<'bed>(bed: &'bed Testbed, file: &FileSet<'_>) -> Mover<'bed> {
+fn overtake<'bed>(bed: &'bed Testbed, file: &FileSet<'_>, afterwards: Afterwards) -> Mover<'bed> {
     let foreign = MoverSettings::new(bed, "foreign", 3).without_library().own_archive(bed).start(bed);
     fs::write(foreign.archive().join(&file.fids()[0]), OLD_CONTENT).unwrap();
     bed.wait("both are registered", || bed.lustre().agents() == 2 * bed.mdts());
 
     restore_again(bed, file);
     write_when_restored(bed, file);
+    if afterwards == Afterwards::IsReleasedAgain {
+        file.archive(&Request::default());
+        bed.wait("the file is released again", || bed.lustre().try_release(&file.path(0)));
+    }
     foreign
 }
 
 fn check_write_is_kept(bed: &Testbed, daemon: &Daemon<'_>, file: &FileSet<'_>) {
     bed.wait("both restores have ended", || bed.lustre().no_active_requests());
     daemon.wait_known(0);
-    assert!(bed.lustre().read(&file.path(0)).finish().unwrap() == NEW_CONTENT, "the write was lost");
+
+    // A file that is released again has the write only in the archive of the other copytool.
+    let content = if file.states()[0] & HS_RELEASED == 0 {
+        fs::read(file.path(0))
+    } else {
+        fs::read(bed.directory().join("archive-foreign").join(&file.fids()[0]))
+    };
+    assert!(content.unwrap() == NEW_CONTENT, "the write was lost");
     assert_eq!(bed.api_status()["dead_letters"], 0);
 }
 
@@ -118,9 +135,8 @@ fn the_mover_does_not_begin_a_second_restore_that_a_restarted_daemon_dispatches(
     assert!(mover.log().contains("another request has restored the file"), "{}", mover.log());
 }
 
-#[test]
-fn the_library_does_not_complete_an_overtaken_restore() {
-    let bed = Testbed::start("overtaken-library");
+fn library_does_not_complete_an_overtaken_restore(name: &str, afterwards: Afterwards) {
+    let bed = Testbed::start(name);
     let daemon = Daemon::start(&bed, &Settings::new());
     let gate = Gate::open_for_all(&bed, "1");
     let mover = MoverSettings::new(&bed, "a", 1).argument("--no-progress").behind(&gate).start(&bed);
@@ -129,15 +145,14 @@ fn the_library_does_not_complete_an_overtaken_restore() {
     gate.close();
     file.restore(&Request::default());
     bed.wait("the restore has begun", || count(&mover, "begun", "RESTORE") == 1);
-    let _foreign = overtake(&bed, &file);
+    let _foreign = overtake(&bed, &file, afterwards);
     gate.open();
 
     check_write_is_kept(&bed, &daemon, &file);
 }
 
-#[test]
-fn the_mover_does_not_complete_an_overtaken_restore() {
-    let bed = Testbed::start("overtaken-mover");
+fn mover_does_not_complete_an_overtaken_restore(name: &str, afterwards: Afterwards) {
+    let bed = Testbed::start(name);
     let mut daemon =
         Daemon::start(&bed, &Settings::new().line("lease_ms 600000").line("client_grace_ms 600000"));
     let mut fast = native(&bed, "fast").start(&bed);
@@ -154,10 +169,30 @@ fn the_mover_does_not_complete_an_overtaken_restore() {
     // The frozen daemon does not pass the cancel on to the mover.
     slow.freeze();
     daemon.freeze();
-    let _foreign = overtake(&bed, &file);
+    let _foreign = overtake(&bed, &file, afterwards);
     slow.signal(Signal::CONT);
     bed.wait("the mover has ended its restore", || bed.lustre().no_active_requests());
     daemon.signal(Signal::CONT);
 
     check_write_is_kept(&bed, &daemon, &file);
+}
+
+#[test]
+fn the_library_does_not_complete_an_overtaken_restore() {
+    library_does_not_complete_an_overtaken_restore("overtaken-library", Afterwards::StaysRestored);
+}
+
+#[test]
+fn the_library_does_not_complete_the_restore_of_an_earlier_release() {
+    library_does_not_complete_an_overtaken_restore("rereleased-library", Afterwards::IsReleasedAgain);
+}
+
+#[test]
+fn the_mover_does_not_complete_an_overtaken_restore() {
+    mover_does_not_complete_an_overtaken_restore("overtaken-mover", Afterwards::StaysRestored);
+}
+
+#[test]
+fn the_mover_does_not_complete_the_restore_of_an_earlier_release() {
+    mover_does_not_complete_an_overtaken_restore("rereleased-mover", Afterwards::IsReleasedAgain);
 }

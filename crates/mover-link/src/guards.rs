@@ -22,6 +22,10 @@ pub trait HsmFile {
 
     fn clear_flags(&self, flags: u32) -> io::Result<()>;
 
+    /// Returns the data version that the file had at its last archive or restore, or 0 if it is unknown. A client
+    /// caches this value, and only a release invalidates it (`mdt_hsm_release`).
+    fn archived_version(&self) -> io::Result<u64>;
+
     /// Returns the file's oldest waiting or running request. The MDT searches its whole request log for it
     /// (`mdt_hsm_get_action`).
     fn first_request(&self) -> io::Result<LoggedRequest>;
@@ -82,19 +86,32 @@ pub fn prevent_release(file: &impl HsmFile) -> Result<(), GuardError> {
     Ok(())
 }
 
-/// Fails if the file is no longer released. Call it when a restore begins, and just before reporting its success.
+/// Tells one release of a file from the next: the file's archived data version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Release(pub u64);
+
+/// Returns the release that a restore is about to end, or `None` if the file is deleted. Fails if the file is not
+/// released. Call it when a restore begins, and pass the result to [`confirm_release`].
 ///
 /// A cancel or a purge unlocks a file while its restore is running, so a second restore can overtake that one or
 /// follow it. The MDT accepts both, and the later one would replace what users have written in between
-/// (`mdt_agent_record_update_cb`, `hsm_swap_layouts`). The check at the end is not enough, because the file can be
-/// archived and released again while the old copy is being read.
-pub fn confirm_released(file: &impl HsmFile) -> Result<(), GuardError> {
-    match file.flags() {
-        Ok(flags) if flags & HS_RELEASED == 0 => Err(GuardError::AlreadyRestored),
-        Ok(_) => Ok(()),
-        // The file is deleted, so the MDT has no data to replace.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+/// (`mdt_agent_record_update_cb`, `hsm_swap_layouts`).
+pub fn current_release(file: &impl HsmFile) -> Result<Option<Release>, GuardError> {
+    match file.archived_version().and_then(|version| Ok((version, file.flags()?))) {
+        Ok((_, flags)) if flags & HS_RELEASED == 0 => Err(GuardError::AlreadyRestored),
+        Ok((version, _)) => Ok(Some(Release(version))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(failed("read the HSM state")(error)),
+    }
+}
+
+/// Fails if the file has been restored since this restore began, even if it has been released again. Call it just
+/// before reporting the success.
+pub fn confirm_release(file: &impl HsmFile, at_begin: Release) -> Result<(), GuardError> {
+    match current_release(file)? {
+        Some(release) if release != at_begin => Err(GuardError::AlreadyRestored),
+        // A deleted file has no data to replace.
+        Some(_) | None => Ok(()),
     }
 }
 
@@ -196,6 +213,7 @@ mod tests {
     use super::*;
 
     const RELEASED: u32 = HS_ARCHIVED | HS_RELEASED;
+    const ARCHIVED_VERSION: u64 = 7;
 
     struct Model {
         flags: Cell<u32>,
@@ -225,6 +243,10 @@ mod tests {
             Ok(())
         }
 
+        fn archived_version(&self) -> io::Result<u64> {
+            Ok(ARCHIVED_VERSION)
+        }
+
         fn first_request(&self) -> io::Result<LoggedRequest> {
             self.searches.set(self.searches.get() + 1);
             Ok(self.request)
@@ -242,6 +264,19 @@ mod tests {
             let file = Model { is_released_meanwhile, ..file(before, LoggedRequest::Other) };
             assert_eq!(prevent_release(&file).is_ok(), may_remove, "{before:#x}");
             assert_eq!(file.flags.get(), after, "{before:#x}");
+        }
+    }
+
+    #[test]
+    fn a_restore_succeeds_only_in_the_release_in_which_it_began() {
+        for (flags, version_at_begin, may_begin, may_succeed) in [
+            (RELEASED, ARCHIVED_VERSION, true, true),
+            (RELEASED, ARCHIVED_VERSION - 1, true, false),
+            (HS_ARCHIVED, ARCHIVED_VERSION, false, false),
+        ] {
+            let file = file(flags, LoggedRequest::Other);
+            assert_eq!(current_release(&file).is_ok(), may_begin, "{flags:#x}");
+            assert_eq!(confirm_release(&file, Release(version_at_begin)).is_ok(), may_succeed, "{flags:#x}");
         }
     }
 

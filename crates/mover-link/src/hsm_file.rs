@@ -26,6 +26,29 @@ impl HsmFile for File {
         change_flags(self, abi::HSS_CLEARMASK, 0, flags)
     }
 
+    fn archived_version(&self) -> io::Result<u64> {
+        // `struct hsm_attrs` has three little-endian words: the flags, the archive id and the data version.
+        let mut words = [0u64; 3];
+        // SAFETY: the name is NUL-terminated, and the buffer has the given length.
+        let length = unsafe {
+            libc::fgetxattr(
+                self.as_raw_fd(),
+                c"trusted.hsm".as_ptr(),
+                words.as_mut_ptr().cast(),
+                size_of_val(&words),
+            )
+        };
+        if length >= 0 {
+            return Ok(u64::from_le(words[2]));
+        }
+
+        let error = io::Error::last_os_error();
+        match error.raw_os_error() {
+            Some(libc::ENODATA | libc::EOPNOTSUPP) => Ok(0),
+            _ => Err(error),
+        }
+    }
+
     fn first_request(&self) -> io::Result<LoggedRequest> {
         let mut action = hsm_current_action::default();
         // SAFETY: the argument of this request is a struct hsm_current_action.

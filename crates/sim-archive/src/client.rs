@@ -193,6 +193,10 @@ impl HsmFile for FileHandle {
         })
     }
 
+    fn archived_version(&self) -> io::Result<u64> {
+        self.system_call("read the archived version", |file| file.archived_version.unwrap_or(0))
+    }
+
     /// Only an archived file can be lost (`mdt_hsm_state_set`).
     fn set_flags(&self, flags: u32) -> io::Result<()> {
         self.system_call("set a flag", |file| {

@@ -52,11 +52,6 @@ impl<'a> ModelFile<'a> {
         }
     }
 
-    /// Makes the check before the success of a RESTORE is reported. Returns an errno, or 0.
-    pub(crate) fn confirm_released(&self) -> i32 {
-        guards::confirm_released(self).map_or_else(|error| error.errno(), |()| 0)
-    }
-
     fn change_flags(&self, set: u32, clear: u32) -> io::Result<()> {
         let set = StateSet { set: set.into(), clear: clear.into(), archive_id: None };
         self.call(Call::StateSet { fid: self.fid, set }).map(drop)
@@ -77,6 +72,10 @@ impl HsmFile for ModelFile<'_> {
 
     fn clear_flags(&self, flags: u32) -> io::Result<()> {
         self.change_flags(0, flags)
+    }
+
+    fn archived_version(&self) -> io::Result<u64> {
+        Ok(self.fs.borrow().file(self.fid).map_or(0, |file| file.archived_version))
     }
 
     fn first_request(&self) -> io::Result<LoggedRequest> {

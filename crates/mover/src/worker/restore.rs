@@ -6,7 +6,7 @@ use coordinatool_archive::{
 };
 use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::recall;
-use coordinatool_mover_link::guards;
+use coordinatool_mover_link::guards::{self, GuardError};
 
 use super::retry::NO_ACTIVE_OST;
 use super::{
@@ -17,7 +17,7 @@ impl<P: MoverProcess> Worker<'_, P> {
     pub(super) fn restore(&self) -> Result<MdtReply> {
         self.confirm_request_with_mdt()?;
         let released = self.open_file()?;
-        self.confirm_released(&released)?;
+        let release = guards::current_release(&released).map_err(|error| self.refuse(&error))?;
 
         let volatile = match self.fill_volatile(&released) {
             Err(Error::Cold(mut copy)) => {
@@ -30,7 +30,8 @@ impl<P: MoverProcess> Worker<'_, P> {
         self.check_may_report_success()?;
 
         // Close the file before reporting the success, because Lustre before 2.15 cannot release an open file.
-        self.confirm_released(&released)?;
+        guards::confirm_release(&released, release.unwrap_or_default())
+            .map_err(|error| self.refuse(&error))?;
         drop(released);
 
         // A restarted MDT may have given our cookie to the restore of another file, and that file would get
@@ -47,11 +48,10 @@ impl<P: MoverProcess> Worker<'_, P> {
         Ok(reply)
     }
 
-    fn confirm_released(&self, file: &FileOf<P>) -> Result<()> {
-        guards::confirm_released(file).map_err(|error| {
-            tracing::warn!("not restoring {}: {error}", self.item.fid);
-            Error::Lustre { errno: error.errno(), message: error.to_string() }
-        })
+    /// Logs why the restore must not go on, and returns that as its error.
+    fn refuse(&self, error: &GuardError) -> Error {
+        tracing::warn!("not restoring {}: {error}", self.item.fid);
+        Error::Lustre { errno: error.errno(), message: error.to_string() }
     }
 
     /// Call this after reporting the result of [`Self::run`]. Does nothing unless a restore has succeeded.

@@ -272,6 +272,7 @@ impl World {
                 stage: Stage::Checked,
                 received_at: self.now,
                 has_file_lease: false,
+                release: None,
             };
             let action = attempt.item.action;
             state.attempts.insert(number, attempt);

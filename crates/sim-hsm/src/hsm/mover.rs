@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::shim::{Shim, ShimConfig};
+use coordinatool_mover_link::guards::Release;
 use coordinatool_sim_common::network::LinkId;
 use lustre_sim::mdt::ClientId;
 use lustreapi_sys::Fid;
@@ -79,6 +80,8 @@ pub struct Attempt {
     pub received_at: u64,
     /// For a remove: the library has the file open, with a Lustre file lease.
     pub has_file_lease: bool,
+    /// For a restore: the file's release at the first check.
+    pub release: Option<Release>,
 }
 
 impl Mover {

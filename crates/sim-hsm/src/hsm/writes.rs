@@ -85,20 +85,29 @@ impl World {
         errno
     }
 
-    /// Fails a RESTORE whose file is no longer released, unless the mover has the C library. Returns the errno of that
+    /// Fails a RESTORE whose file has been restored, unless the mover has the C library. Returns the errno of that
     /// failure, or 0.
     pub(super) fn guard_restore(&mut self, mover: usize, number: u64) -> i32 {
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number) else { return 0 };
-        let (client, fid) = (state.client, attempt.item.fid);
+        let (client, fid, at_begin) = (state.client, attempt.item.fid, attempt.release);
         let is_running_restore = attempt.item.action == Action::Restore && attempt.error == 0;
 
         // An MDT that is down has forgotten the request, and rejects the completion.
         if !is_running_restore || state.plan.c_library || !self.is_up(fid) {
             return 0;
         }
-        let errno = self.model_file(client, fid).confirm_released();
-        self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.error = errno);
+        let file = self.model_file(client, fid);
+        let result = match at_begin {
+            Some(release) => guards::confirm_release(&file, release).map(|()| at_begin),
+            None => guards::current_release(&file),
+        };
+
+        let errno = result.as_ref().map_or_else(|error| error.errno(), |_| 0);
+        self.movers[mover].attempts.entry(number).and_modify(|attempt| {
+            attempt.error = errno;
+            attempt.release = result.unwrap_or(at_begin);
+        });
         errno
     }
 
