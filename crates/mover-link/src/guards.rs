@@ -174,19 +174,21 @@ pub struct SearchBudget {
 impl SearchBudget {
     /// Searches may take one part in this many.
     const SHARE: u32 = 50;
-    /// The time for searches that an idle mover saves up. It is also the most that one search is charged,
-    /// because a call to a restarting MDT blocks without searching.
-    const BURST: Duration = Duration::from_secs(1);
+    /// The time for searches that an idle mover saves up. On an overloaded host, one burst of completions waits for
+    /// seconds even if the log is short.
+    const SAVINGS: Duration = Duration::from_secs(10);
+    /// The most that one search is charged, because a call to a restarting MDT blocks without searching.
+    const MAX_CHARGE: Duration = Duration::from_secs(1);
 
     fn allows_search(&self, now: Mono) -> bool {
-        Mono(self.paid_at.load(Ordering::Relaxed)).since(now) <= Self::BURST * Self::SHARE
+        Mono(self.paid_at.load(Ordering::Relaxed)).since(now) <= Self::SAVINGS * Self::SHARE
     }
 
     /// Searches that overlap are charged only once for their common time. Otherwise one burst of completions would
     /// switch the check off for an hour.
     fn spend(&self, start: Mono, end: Mono) {
         let charged_until = Mono(self.searched_until.fetch_max(end.0, Ordering::Relaxed));
-        let cost = end.since(start.max(charged_until)).min(Self::BURST) * Self::SHARE;
+        let cost = end.since(start.max(charged_until)).min(Self::MAX_CHARGE) * Self::SHARE;
         self.paid_at.fetch_max(start.0, Ordering::Relaxed);
         self.paid_at.fetch_add(cost.as_nanos() as u64, Ordering::Relaxed);
     }
@@ -310,6 +312,14 @@ mod tests {
     }
 
     #[test]
+    fn one_slow_burst_does_not_switch_the_searches_off() {
+        let budget = SearchBudget::default();
+        let at = |step: u32| Mono(0) + Duration::from_millis(25) * step;
+        (0..200).for_each(|step| budget.spend(at(step), at(step + 1)));
+        assert!(budget.allows_search(at(200)));
+    }
+
+    #[test]
     fn slow_searches_take_a_fiftieth_of_the_time_and_quick_ones_are_all_made() {
         let searches_in_1000_seconds = |search_time: Duration| {
             let (file, budget) = (file(0, LoggedRequest::Archive), SearchBudget::default());
@@ -323,6 +333,6 @@ mod tests {
         };
 
         assert_eq!(searches_in_1000_seconds(Duration::from_millis(1)), 10_000);
-        assert_eq!(searches_in_1000_seconds(Duration::from_millis(100)), 210);
+        assert_eq!(searches_in_1000_seconds(Duration::from_millis(100)), 300);
     }
 }
