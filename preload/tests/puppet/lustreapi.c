@@ -146,6 +146,11 @@ int ioctl(int fd, unsigned long request, void *argument)
 		log_call("ioctl end cookie=%#lx oid=%#x errval=%u\n", c->item.cookie, c->item.fid.oid, c->errval);
 		return 0;
 	}
+	if (request == 0x802066d3) {
+		/* Every file has the state of one that can be restored: exists, released and archived. */
+		*(uint32_t *)argument = 0x0d;
+		return 0;
+	}
 	errno = ENOTTY;
 	return -1;
 }
