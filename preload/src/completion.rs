@@ -56,6 +56,7 @@ pub(crate) unsafe fn end(
         0 if attempt.action == abi::HSMA_ARCHIVE && handle.has_lost_archive() => libc::ENODEV,
         0 if attempt.action == abi::HSMA_ARCHIVE => handle.sync_copy(key.fid).err().unwrap_or(0),
         0 if attempt.action == abi::HSMA_RESTORE && handle.has_lost_archive() => libc::ENOENT,
+        0 => volatile.as_ref().map_or(0, sync_restored_data),
         errval => errval,
     };
 
@@ -119,6 +120,12 @@ unsafe fn volatile_file(hcp: *const Hcp) -> Option<File> {
     let fd = unsafe { real::action_fd()?(hcp) };
     // SAFETY: liblustreapi returns a duplicate, which its caller has to close.
     if fd < 0 { None } else { Some(unsafe { File::from_raw_fd(fd) }) }
+}
+
+/// Syncs the data of a restore, and returns 0 or an errno. The real end would do that after [`guards::end_restore`],
+/// and a slow OST would leave the time for another restore and a user's write.
+fn sync_restored_data(volatile: &File) -> c_int {
+    volatile.sync_all().map_or_else(|error| error.raw_os_error().unwrap_or(libc::EIO), |()| 0)
 }
 
 /// Returns whether a restore did not write the file's size at release, and logs the sizes if so.

@@ -2,6 +2,8 @@
 //! the MDT lets the later one replace what a user has written in between.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use harness::native_mover::{archive, native, run};
 use harness::{Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Signal, Testbed};
@@ -195,4 +197,47 @@ fn the_mover_does_not_complete_an_overtaken_restore() {
 #[test]
 fn the_mover_does_not_complete_the_restore_of_an_earlier_release() {
     mover_does_not_complete_an_overtaken_restore("rereleased-mover", Afterwards::IsReleasedAgain);
+}
+
+/// While the file `stall` exists, the mover `a` waits in `fsync`, as for a slow OST. It first writes to that file.
+fn preload_slow_fsync(bed: &mut Testbed, stall: &Path) {
+    const SOURCE: &str = r#"
+        #include <fcntl.h>
+        #include <stdlib.h>
+        #include <string.h>
+        #include <sys/syscall.h>
+        #include <unistd.h>
+        int fsync(int fd)
+        {
+            const char *id = getenv("COORDINATOOL_CLIENT_ID"), *stall = getenv("STALL");
+            int marker = id && !strcmp(id, "a") ? open(stall, O_WRONLY) : -1;
+            if (marker >= 0 && write(marker, "waiting", 7) > 0)
+                while (!access(stall, F_OK))
+                    usleep(10000);
+            return syscall(SYS_fsync, fd);
+        }
+        "#;
+    let (source, library) = (bed.directory().join("stall.c"), bed.directory().join("stall.so"));
+    fs::write(&source, SOURCE).unwrap();
+    let status = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
+    assert!(status.expect("a C compiler is installed").success());
+    bed.preload(&library, "STALL", stall);
+}
+
+#[test]
+fn the_library_does_not_complete_a_restore_that_is_overtaken_during_its_sync() {
+    let mut bed = Testbed::start("overtaken-sync");
+    let stall = bed.directory().join("stall");
+    preload_slow_fsync(&mut bed, &stall);
+    let daemon = Daemon::start(&bed, &Settings::new());
+    let _mover = MoverSettings::new(&bed, "a", 1).argument("--no-progress").start(&bed);
+    let file = released_file(&bed);
+
+    fs::write(&stall, "").unwrap();
+    file.restore(&Request::default());
+    bed.wait("the mover syncs the restored data", || fs::metadata(&stall).unwrap().len() > 0);
+    let _foreign = overtake(&bed, &file, Afterwards::StaysRestored);
+    fs::remove_file(&stall).unwrap();
+
+    check_write_is_kept(&bed, &daemon, &file);
 }
