@@ -130,10 +130,10 @@ pub(crate) fn confirm_request(attempt: &Attempt) -> io::Result<()> {
 pub(crate) fn begin_restore(attempt: &Attempt) -> Result<Release, c_int> {
     let release = match open(attempt) {
         Ok(Some(file)) => guards::current_release(&file),
-        Ok(None) => Ok(None),
+        Ok(None) => Ok(Release::default()),
         Err(source) => Err(GuardError::Lustre { operation: "open the file", source }),
     };
-    release.map(Option::unwrap_or_default).map_err(|error| refuse_restore(attempt, &error))
+    release.map_err(|error| refuse_restore(attempt, &error))
 }
 
 /// Returns 0 if this restore may succeed, or else the errno to report. `file` is from [`open`].

@@ -6,8 +6,9 @@ use std::ops::Range;
 use std::os::fd::AsFd;
 
 use coordinatool_hsm_protocol::lustre_call::FileState;
-use lustreapi_sys::abi::{HS_DIRTY, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED, LOV_MAGIC_V1, LOV_MAGIC_V3};
-use lustreapi_sys::{Fid, xattr};
+use lustreapi_sys::Fid;
+use lustreapi_sys::abi::{HS_DIRTY, HS_NOARCHIVE, HS_NORELEASE, LOV_MAGIC_V1, LOV_MAGIC_V3};
+use lustreapi_sys::xattr::{self, ArchivedVersion};
 use rustix::fs::{AtFlags, Statx, StatxFlags, statx};
 
 use super::sys;
@@ -80,27 +81,12 @@ pub fn data_version(file: impl AsFd) -> io::Result<u64> {
     sys::data_version(file.as_fd())
 }
 
-/// The data version that a file had at its last archive or restore.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ArchivedVersion {
-    pub version: u64,
-    pub is_released: bool,
-}
-
 /// Returns `None` if the file has no HSM state, or if the caller is not root.
 ///
 /// The client caches `trusted.hsm`, and the end of a request does not invalidate that cache. A release does
 /// (`mdt_hsm_release` takes the xattr lock), so only the value of a released file is reliable.
 pub fn archived_version(file: impl AsFd) -> io::Result<Option<ArchivedVersion>> {
-    Ok(sys::get_attribute(file.as_fd(), c"trusted.hsm")?.as_deref().and_then(parse_hsm_attrs))
-}
-
-/// Parses `struct hsm_attrs`: unused flags (u32), the HSM flags (u32), the archive id (u64) and the data version
-/// (u64), little-endian.
-fn parse_hsm_attrs(value: &[u8]) -> Option<ArchivedVersion> {
-    let flags = u32::from_le_bytes(*value.get(4..)?.first_chunk()?);
-    let version = u64::from_le_bytes(*value.get(16..)?.first_chunk()?);
-    Some(ArchivedVersion { version, is_released: flags & HS_RELEASED != 0 })
+    Ok(sys::get_attribute(file.as_fd(), c"trusted.hsm")?.as_deref().and_then(xattr::archived_version))
 }
 
 /// Returns an extended attribute, or `None` if the file does not have it.
@@ -120,20 +106,4 @@ pub fn cached_stat(file: impl AsFd) -> io::Result<Statx> {
 /// `ll_setattr_raw`).
 pub fn size_at_release(file: impl AsFd) -> io::Result<Option<u64>> {
     Ok(sys::get_attribute(file.as_fd(), c"trusted.som")?.as_deref().and_then(xattr::strict_size))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The values are from Lustre 2.17.57, before and after a release.
-    #[test]
-    fn the_archived_version_is_parsed() {
-        let value = |flags| [0, 0, 0, 0, flags, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0x4d, 0, 0, 0, 2, 0, 0, 0];
-        for (flags, is_released) in [(0x09, false), (0x0d, true)] {
-            let expected = ArchivedVersion { version: 0x2_0000_004d, is_released };
-            assert_eq!(parse_hsm_attrs(&value(flags)), Some(expected));
-        }
-        assert_eq!(parse_hsm_attrs(&value(0x0d)[..23]), None);
-    }
 }

@@ -1,9 +1,30 @@
 //! The values of the extended attributes that Lustre keeps for HSM.
 
+use crate::abi::HS_RELEASED;
+
 /// The size of `struct lustre_som_attrs`: flags (u16), padding, size (u64) and blocks (u64), little-endian.
 pub const SOM_BYTES: usize = 24;
 /// `SOM_FL_STRICT`: the size is known to be correct.
 const SOM_STRICT: u16 = 1;
+/// The size of `struct hsm_attrs`: unused flags (u32), the HSM flags (u32), the archive id (u64) and the data version
+/// (u64), little-endian.
+pub const HSM_BYTES: usize = 24;
+
+/// The archived version in `trusted.hsm`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ArchivedVersion {
+    /// The data version that the file had at its last archive or restore.
+    pub version: u64,
+    /// Whether the file has the flag `released`.
+    pub is_released: bool,
+}
+
+/// Parses `trusted.hsm`.
+pub fn archived_version(hsm: &[u8]) -> Option<ArchivedVersion> {
+    let flags = u32::from_le_bytes(*hsm.get(4..)?.first_chunk()?);
+    let version = u64::from_le_bytes(*hsm.get(16..)?.first_chunk()?);
+    Some(ArchivedVersion { version, is_released: flags & HS_RELEASED != 0 })
+}
 
 /// Returns the size in `trusted.som`, if the MDT guarantees it.
 pub fn strict_size(som: &[u8]) -> Option<u64> {
@@ -24,5 +45,16 @@ mod tests {
             assert_eq!(strict_size(&som(unknown_stale_or_lazy)), None);
         }
         assert_eq!(strict_size(&som(1)[..15]), None);
+    }
+
+    /// The values are from Lustre 2.17.57, before and after a release.
+    #[test]
+    fn the_archived_version_is_parsed() {
+        let value = |flags| [0, 0, 0, 0, flags, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0x4d, 0, 0, 0, 2, 0, 0, 0];
+        for (flags, is_released) in [(0x09, false), (0x0d, true)] {
+            let expected = ArchivedVersion { version: 0x2_0000_004d, is_released };
+            assert_eq!(archived_version(&value(flags)), Some(expected));
+        }
+        assert_eq!(archived_version(&value(0x0d)[..23]), None);
     }
 }

@@ -90,28 +90,33 @@ pub fn prevent_release(file: &impl HsmFile) -> Result<(), GuardError> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Release(pub u64);
 
-/// Returns the release that a restore is about to end, or `None` if the file is deleted. Fails if the file is not
+/// Returns the release that a restore is about to end, or the default if the file is deleted. Fails if the file is not
 /// released. Call it when a restore begins, and pass the result to [`confirm_release`].
 ///
 /// A cancel or a purge unlocks a file while its restore is running, so a second restore can overtake that one or
 /// follow it. The MDT accepts both, and the later one would replace what users have written in between
 /// (`mdt_agent_record_update_cb`, `hsm_swap_layouts`).
-pub fn current_release(file: &impl HsmFile) -> Result<Option<Release>, GuardError> {
-    match file.archived_version().and_then(|version| Ok((version, file.flags()?))) {
-        Ok((_, flags)) if flags & HS_RELEASED == 0 => Err(GuardError::AlreadyRestored),
-        Ok((version, _)) => Ok(Some(Release(version))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed("read the HSM state")(error)),
-    }
+pub fn current_release(file: &impl HsmFile) -> Result<Release, GuardError> {
+    read_release(file).map(Option::unwrap_or_default)
 }
 
 /// Fails if the file has been restored since this restore began, even if it has been released again. Call it just
 /// before reporting the success.
 pub fn confirm_release(file: &impl HsmFile, at_begin: Release) -> Result<(), GuardError> {
-    match current_release(file)? {
+    match read_release(file)? {
         Some(release) if release != at_begin => Err(GuardError::AlreadyRestored),
         // A deleted file has no data to replace.
         Some(_) | None => Ok(()),
+    }
+}
+
+/// Returns `None` if the file is deleted.
+fn read_release(file: &impl HsmFile) -> Result<Option<Release>, GuardError> {
+    match file.archived_version().and_then(|version| Ok((version, file.flags()?))) {
+        Ok((_, flags)) if flags & HS_RELEASED == 0 => Err(GuardError::AlreadyRestored),
+        Ok((version, _)) => Ok(Some(Release(version))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(failed("read the HSM state")(error)),
     }
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 
 use lustreapi_sys::abi::{self, hsm_current_action, hsm_state_set, hsm_user_state};
-use lustreapi_sys::ioctl;
+use lustreapi_sys::{ioctl, xattr};
 
 use crate::guards::{HsmFile, LoggedRequest};
 
@@ -27,19 +27,14 @@ impl HsmFile for File {
     }
 
     fn archived_version(&self) -> io::Result<u64> {
-        // `struct hsm_attrs` has three little-endian words: the flags, the archive id and the data version.
-        let mut words = [0u64; 3];
+        let mut value = [0u8; xattr::HSM_BYTES];
         // SAFETY: the name is NUL-terminated, and the buffer has the given length.
         let length = unsafe {
-            libc::fgetxattr(
-                self.as_raw_fd(),
-                c"trusted.hsm".as_ptr(),
-                words.as_mut_ptr().cast(),
-                size_of_val(&words),
-            )
+            libc::fgetxattr(self.as_raw_fd(), c"trusted.hsm".as_ptr(), value.as_mut_ptr().cast(), value.len())
         };
-        if length >= 0 {
-            return Ok(u64::from_le(words[2]));
+        if let Ok(length) = usize::try_from(length) {
+            let archived = value.get(..length).and_then(xattr::archived_version);
+            return Ok(archived.map_or(0, |archived| archived.version));
         }
 
         let error = io::Error::last_os_error();

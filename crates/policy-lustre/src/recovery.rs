@@ -18,6 +18,7 @@ use coordinatool_policy_core::ports::{
 use coordinatool_policy_core::undelete::is_hidden_name;
 use coordinatool_policy_core::{Fid, paths};
 use lustreapi_sys::abi::{HS_NOARCHIVE, HS_NORELEASE};
+use lustreapi_sys::xattr::ArchivedVersion;
 use rustix::fs::{self, AtFlags, Dir, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 
@@ -277,7 +278,7 @@ impl TargetDirectory for OpenDirectory<'_> {
         // An import stores the data version 0. Each restore or archive request replaces it.
         let version = self.lustre.mount.open_file(fid).and_then(attributes::archived_version);
         Ok(version.or_cannot(|| format!("read the HSM state of {fid}"))?
-            == Some(attributes::ArchivedVersion { version: 0, is_released: true }))
+            == Some(ArchivedVersion { version: 0, is_released: true }))
     }
 
     fn set_origin(&self, fid: Fid, origin: &[u8]) -> Result<()> {

@@ -21,7 +21,7 @@ use coordinatool_lustre::transfer::errno_of;
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
 };
-use coordinatool_mover_link::guards::{self, HsmFile, MIN_COOKIE_REUSE_TIME};
+use coordinatool_mover_link::guards::{self, GuardError, HsmFile, MIN_COOKIE_REUSE_TIME};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
 use self::failure::{FailureContext, FailureReport};
@@ -345,4 +345,9 @@ impl<'a, P: MoverProcess> Worker<'a, P> {
         self.observe(Observation::Step(RequestStep::End(status)));
         MoverCompletion { key: self.item.key(), dfid: self.item.dfid, status, unheard: false, cancel: false }
     }
+}
+
+/// Returns the error with which a request fails when a guard has stopped it.
+fn request_error(error: &GuardError) -> Error {
+    Error::Lustre { errno: error.errno(), message: error.to_string() }
 }

@@ -5,7 +5,7 @@ use coordinatool_archive::{Archive, Error, Origin, Result};
 use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_mover_link::guards;
 
-use super::{FileOf, LustreClient, MdtReply, MoverProcess, Observation, RequestStep, Worker};
+use super::{FileOf, LustreClient, MdtReply, MoverProcess, Observation, RequestStep, Worker, request_error};
 
 /// The errno with which a request succeeds.
 const SUCCESS: i32 = 0;
@@ -23,8 +23,7 @@ impl<P: MoverProcess> Worker<'_, P> {
 
         self.confirm_request_with_mdt()?;
         if let Some(file) = &file {
-            guards::prevent_release(file)
-                .map_err(|error| Error::Lustre { errno: error.errno(), message: error.to_string() })?;
+            guards::prevent_release(file).map_err(|error| request_error(&error))?;
         }
 
         // From here on a cancel is too late, and the MDT gets the real result.

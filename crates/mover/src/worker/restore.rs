@@ -11,6 +11,7 @@ use coordinatool_mover_link::guards::{self, GuardError};
 use super::retry::NO_ACTIVE_OST;
 use super::{
     FileOf, LustreClient, MdtReply, MoverProcess, Observation, OpenFile, VolatileFile, VolatileOf, Worker,
+    request_error,
 };
 
 impl<P: MoverProcess> Worker<'_, P> {
@@ -30,14 +31,14 @@ impl<P: MoverProcess> Worker<'_, P> {
         self.check_may_report_success()?;
 
         // Close the file before reporting the success, because Lustre before 2.15 cannot release an open file.
-        guards::confirm_release(&released, release.unwrap_or_default())
-            .map_err(|error| self.refuse(&error))?;
+        guards::confirm_release(&released, release).map_err(|error| self.refuse(&error))?;
         drop(released);
 
         // A restarted MDT may have given our cookie to the restore of another file, and that file would get
         // our data. A progress report binds the restore with this cookie to our file's FID. The MDT then
         // rejects the completion if the restore was for another file (`mdt_hsm_update_request_state`). The
-        // result of the progress report does not matter.
+        // result of the progress report does not matter. It comes last, because an MDT can restart during any
+        // call that follows it.
         if self.may_have_lost_cookie() {
             let _ = self.query_mdt();
         }
@@ -51,7 +52,7 @@ impl<P: MoverProcess> Worker<'_, P> {
     /// Logs why the restore must not go on, and returns that as its error.
     fn refuse(&self, error: &GuardError) -> Error {
         tracing::warn!("not restoring {}: {error}", self.item.fid);
-        Error::Lustre { errno: error.errno(), message: error.to_string() }
+        request_error(error)
     }
 
     /// Call this after reporting the result of [`Self::run`]. Does nothing unless a restore has succeeded.

@@ -100,7 +100,7 @@ impl World {
         let file = self.model_file(client, fid);
         let result = match at_begin {
             Some(release) => guards::confirm_release(&file, release).map(|()| at_begin),
-            None => guards::current_release(&file),
+            None => guards::current_release(&file).map(Some),
         };
 
         let errno = result.as_ref().map_or_else(|error| error.errno(), |_| 0);
