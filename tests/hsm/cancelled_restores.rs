@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use harness::native_mover::{archive, native, run};
 use harness::{Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Signal, Testbed};
@@ -20,10 +19,6 @@ fn released_file(bed: &Testbed) -> FileSet<'_> {
     archive(&file);
     file.release();
     file
-}
-
-fn count(mover: &Mover<'_>, step: &str, action: &str) -> usize {
-    mover.journal().iter().filter(|entry| entry.step == step && entry.action == action).count()
 }
 
 /// Cancels the running restore, and requests another one.
@@ -83,7 +78,7 @@ fn queue_second_restore<'bed>(bed: &'bed Testbed, daemon: &Daemon<'_>) -> (Mover
 
     gate.close();
     file.restore(&Request::default());
-    bed.wait("the restore has begun", || count(&mover, "begun", "RESTORE") == 1);
+    bed.wait("the restore has begun", || mover.count_steps("begun", "RESTORE") == 1);
     restore_again(bed, &file);
     daemon.wait_known(2);
 
@@ -102,7 +97,7 @@ fn the_daemon_does_not_dispatch_the_second_restore_of_a_restored_file() {
     daemon.lock(0);
 
     check_write_is_kept(&bed, &daemon, &file);
-    assert_eq!(count(&mover, "received", "RESTORE"), 1);
+    assert_eq!(mover.count_steps("received", "RESTORE"), 1);
 }
 
 #[test]
@@ -115,7 +110,7 @@ fn the_library_does_not_begin_a_second_restore_that_a_restarted_daemon_dispatche
 
     check_write_is_kept(&bed, &daemon, &file);
     assert!(mover.log().contains("another request has restored the file"), "{}", mover.log());
-    assert_eq!(count(&mover, "begun", "RESTORE"), 1);
+    assert_eq!(mover.count_steps("begun", "RESTORE"), 1);
 }
 
 #[test]
@@ -146,7 +141,7 @@ fn library_does_not_complete_an_overtaken_restore(name: &str, afterwards: Afterw
 
     gate.close();
     file.restore(&Request::default());
-    bed.wait("the restore has begun", || count(&mover, "begun", "RESTORE") == 1);
+    bed.wait("the restore has begun", || mover.count_steps("begun", "RESTORE") == 1);
     let _foreign = overtake(&bed, &file, afterwards);
     gate.open();
 
@@ -217,10 +212,7 @@ fn preload_slow_fsync(bed: &mut Testbed, stall: &Path) {
             return syscall(SYS_fsync, fd);
         }
         "#;
-    let (source, library) = (bed.directory().join("stall.c"), bed.directory().join("stall.so"));
-    fs::write(&source, SOURCE).unwrap();
-    let status = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
-    assert!(status.expect("a C compiler is installed").success());
+    let library = bed.compile_library("stall.so", SOURCE);
     bed.preload(&library, "STALL", stall);
 }
 

@@ -16,10 +16,6 @@ fn steps<'a>(journal: &'a [Step], step: &str, action: &str) -> Vec<&'a Step> {
     journal.iter().filter(|entry| entry.step == step && entry.action == action).collect()
 }
 
-fn count(mover: &Mover<'_>, step: &str, action: &str) -> usize {
-    steps(&mover.journal(), step, action).len()
-}
-
 /// Archives, releases, restores (explicitly and by reading) and removes files. Each request must succeed
 /// exactly once.
 fn check_all_actions(bed: &Testbed, settings: &Settings, mover: impl Fn(MoverSettings) -> MoverSettings) {
@@ -134,9 +130,9 @@ fn double_acknowledgement() {
         .start(&bed);
     let files = FileSet::create(&bed, 0..6);
     files.archive(&Request::default());
-    bed.wait("all six archives have begun", || count(&mover, "begun", "ARCHIVE") == 6);
+    bed.wait("all six archives have begun", || mover.count_steps("begun", "ARCHIVE") == 6);
     files.part(0..3).cancel();
-    bed.wait("the cancels were acknowledged", || count(&mover, "ended", "CANCEL") == 3);
+    bed.wait("the cancels were acknowledged", || mover.count_steps("ended", "CANCEL") == 3);
     assert_eq!(files.archived(), 0, "a successful cancel must not mark the file as archived");
     gate.open();
     files.wait_ended();
@@ -167,9 +163,9 @@ fn cancel_seen_at_progress() {
         .start(&bed);
     let files = FileSet::create(&bed, 0..2);
     files.archive(&Request::default());
-    bed.wait("both archives have begun", || count(&mover, "begun", "ARCHIVE") == 2);
+    bed.wait("both archives have begun", || mover.count_steps("begun", "ARCHIVE") == 2);
     files.part(0..1).cancel();
-    bed.wait("the mover has received the cancel", || count(&mover, "received", "CANCEL") == 1);
+    bed.wait("the mover has received the cancel", || mover.count_steps("received", "CANCEL") == 1);
     gate.open();
     files.wait_ended();
     daemon.wait_known(0);
@@ -188,13 +184,13 @@ fn cancel_ignored() {
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).argument("--no-progress").start(&bed);
     let files = FileSet::create(&bed, 0..8);
     files.archive(&Request::default());
-    bed.wait("three archives have begun", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || mover.count_steps("begun", "ARCHIVE") == 3);
     files.cancel();
-    bed.wait("the mover has received three cancels", || count(&mover, "received", "CANCEL") == 3);
+    bed.wait("the mover has received three cancels", || mover.count_steps("received", "CANCEL") == 3);
     gate.open();
     files.wait_ended();
     daemon.wait_known(0);
-    assert_eq!(count(&mover, "begun", "ARCHIVE"), 3, "cancelled queued requests must not be dispatched");
+    assert_eq!(mover.count_steps("begun", "ARCHIVE"), 3, "cancelled queued requests must not be dispatched");
     // The mover's slots are free again.
     let more = FileSet::create(&bed, 10..16);
     more.archive(&Request::default());
@@ -219,7 +215,7 @@ fn dropped_item_does_not_leak_its_slot() {
     daemon.wait_known(1);
     fs::remove_file(files.path(0)).unwrap();
     daemon.lock(0);
-    bed.wait("the copytool has dropped the restore", || count(&mover, "dropped", "RESTORE") >= 1);
+    bed.wait("the copytool has dropped the restore", || mover.count_steps("dropped", "RESTORE") >= 1);
     // The library detects that the request never began and that its file is gone, and reports this to the
     // daemon.
     let kept = files.part(1..2);
@@ -238,12 +234,12 @@ fn mover_killed_during_a_copy() {
     let mut mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..20);
     files.archive(&Request::default());
-    bed.wait("three archives have begun", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || mover.count_steps("begun", "ARCHIVE") == 3);
     for _ in 0..3 {
-        let begun = count(&mover, "begun", "ARCHIVE");
+        let begun = mover.count_steps("begun", "ARCHIVE");
         mover.kill();
         mover.start_again();
-        bed.wait("three more archives have begun", || count(&mover, "begun", "ARCHIVE") >= begun + 3);
+        bed.wait("three more archives have begun", || mover.count_steps("begun", "ARCHIVE") >= begun + 3);
     }
     gate.open();
     files.wait_archived();
@@ -321,7 +317,7 @@ fn file_changed_while_archived() {
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..1);
     files.archive(&Request::default());
-    bed.wait("the archive has begun", || count(&mover, "begun", "ARCHIVE") == 1);
+    bed.wait("the archive has begun", || mover.count_steps("begun", "ARCHIVE") == 1);
     fs::OpenOptions::new().append(true).open(files.path(0)).unwrap().write_all(b"more\n").unwrap();
     gate.open();
     let entries = files.wait_ended();
@@ -352,7 +348,7 @@ fn mdt_restart_with_a_running_restore() {
 
     gate.close();
     let mut readers: Vec<_> = (0..4).map(|number| bed.lustre().read(&files.path(number))).collect();
-    bed.wait("three restores have begun", || count(&first, "begun", "RESTORE") == 3);
+    bed.wait("three restores have begun", || first.count_steps("begun", "RESTORE") == 3);
     let delivered =
         || files.entries().iter().filter(|e| e.action == "RESTORE").map(|e| e.deliveries).sum::<usize>();
     let before = delivered();
@@ -388,7 +384,7 @@ fn redelivered_restore_of_a_mover_that_dies() {
     files.release();
     gate.close();
     files.restore(&Request::default());
-    bed.wait("the restores have begun", || count(&first, "begun", "RESTORE") == 2);
+    bed.wait("the restores have begun", || first.count_steps("begun", "RESTORE") == 2);
     bed.lustre().restart_mdt(0);
     bed.lustre().restart_mdt(1);
     bed.wait("the restores were sent again", || {
@@ -412,7 +408,7 @@ fn mover_paused_beyond_its_grace_period() {
     let mut first = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..12);
     files.archive(&Request::default());
-    bed.wait("three archives have begun", || count(&first, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || first.count_steps("begun", "ARCHIVE") == 3);
     first.signal(Signal::STOP);
     // The restart closes the connection, and the stopped mover cannot reconnect.
     daemon.restart();
@@ -421,7 +417,9 @@ fn mover_paused_beyond_its_grace_period() {
     daemon.wait_known(3);
     gate.open();
     first.signal(Signal::CONT);
-    bed.wait("the first mover has reported its late completions", || count(&first, "ended", "ARCHIVE") == 3);
+    bed.wait("the first mover has reported its late completions", || {
+        first.count_steps("ended", "ARCHIVE") == 3
+    });
     files.wait_archived();
     files.wait_ended();
     daemon.wait_mover("agent_1");
@@ -451,7 +449,7 @@ fn duplicate_action_lists_run_once() {
     more.wait_archived();
     files.check_each_done_once("ARCHIVE");
     daemon.wait_known(0);
-    assert_eq!(count(&mover, "begun", "ARCHIVE"), 42, "each request must begin once");
+    assert_eq!(mover.count_steps("begun", "ARCHIVE"), 42, "each request must begin once");
 }
 
 /// The copy would go to the root disk, where the next mount hides it.

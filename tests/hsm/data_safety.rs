@@ -6,7 +6,7 @@ use std::fs;
 
 use harness::ledger::{Entry, Status};
 use harness::{
-    ARCHIVED, Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Testbed, TestbedSettings, Value,
+    ARCHIVED, Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed, TestbedSettings, Value,
 };
 use lustreapi_sys::abi::{HS_DIRTY, HS_EXISTS};
 
@@ -15,10 +15,6 @@ const EBUSY: u16 = 16;
 const ETIMEDOUT: u16 = 110;
 const EALREADY: u16 = 114;
 const ECANCELED: u16 = 125;
-
-fn count(mover: &Mover<'_>, step: &str, action: &str) -> usize {
-    mover.journal().iter().filter(|entry| entry.step == step && entry.action == action).count()
-}
 
 /// Returns the ledger entries of `files` for one action.
 fn entries_for(files: &FileSet<'_>, action: &str) -> Vec<Entry> {
@@ -67,7 +63,7 @@ fn a_remove_of_a_released_file_is_never_sent() {
     assert!(
         outcomes(entries_for(&files.part(4..6), "REMOVE")).iter().all(|end| *end == (Status::Succeeded, 0))
     );
-    assert_eq!((count(&mover, "received", "REMOVE"), mover.copies()), (2, 4));
+    assert_eq!((mover.count_steps("received", "REMOVE"), mover.copies()), (2, 4));
     for number in 0..4 {
         let read = bed.lustre().read(&files.path(number)).finish_text();
         assert_eq!(read, Ok(format!("foo.{number}\n")), "the file's data must survive");
@@ -86,7 +82,7 @@ fn a_file_that_is_archived_during_its_remove_can_become_dirty_again() {
 
     gate.close();
     files.part(0..1).remove(&Request::default());
-    bed.wait("the first remove has begun", || count(&mover, "begun", "REMOVE") == 1);
+    bed.wait("the first remove has begun", || mover.count_steps("begun", "REMOVE") == 1);
     files.part(1..2).remove(&Request::default());
     daemon.wait_known(2);
     for path in files.paths() {
@@ -94,12 +90,12 @@ fn a_file_that_is_archived_during_its_remove_can_become_dirty_again() {
     }
     bed.wait("both files are dirty", || files.states().iter().all(|state| state & HS_DIRTY != 0));
     files.archive(&Request::archive(1));
-    bed.wait("the queued remove is superseded", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("the queued remove is superseded", || mover.count_steps("begun", "ARCHIVE") == 3);
     gate.open();
 
     bed.wait("both files are archived", || files.states() == [HS_EXISTS | ARCHIVED; 2]);
     files.wait_ended();
-    assert_eq!((count(&mover, "received", "REMOVE"), mover.copies()), (1, 2));
+    assert_eq!((mover.count_steps("received", "REMOVE"), mover.copies()), (1, 2));
 }
 
 /// The file becomes archived while a mover works on an ARCHIVE, which then fails. Had the file been released too,
@@ -112,7 +108,7 @@ fn a_failed_archive_does_not_make_an_archived_file_dirty() {
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..1);
     files.archive(&Request::archive(1));
-    bed.wait("the archive has begun", || count(&mover, "begun", "ARCHIVE") == 1);
+    bed.wait("the archive has begun", || mover.count_steps("begun", "ARCHIVE") == 1);
 
     let path = files.path(0);
     let marked = bed.lustre().run(&["set-state", "--set", "exists,archived", path.to_str().unwrap()]);
@@ -146,7 +142,7 @@ fn a_remove_that_its_mdt_forgot_is_not_sent() {
     daemon.wait_known(0);
     let removes: Vec<_> = mover.journal().into_iter().filter(|step| step.action == "REMOVE").collect();
     assert!(removes.iter().all(|step| !forgotten.contains(&step.cookie)), "{forgotten:?} {removes:?}");
-    assert_eq!(count(&mover, "begun", "REMOVE"), 4);
+    assert_eq!(mover.count_steps("begun", "REMOVE"), 4);
 }
 
 /// The MDTs restart while a mover removes copies, and the daemon is killed before it receives the
@@ -163,17 +159,17 @@ fn copy_removed_during_an_mdt_restart_is_not_removed_twice() {
     archived(&files);
     gate.close();
     files.remove(&Request::default());
-    bed.wait("all removes have begun", || count(&mover, "begun", "REMOVE") == 4);
+    bed.wait("all removes have begun", || mover.count_steps("begun", "REMOVE") == 4);
     daemon.kill();
     bed.lustre().restart_mdt(0);
     bed.lustre().restart_mdt(1);
     gate.open();
-    bed.wait("the copies are gone", || mover.copies() == 0 && count(&mover, "ended", "REMOVE") == 4);
+    bed.wait("the copies are gone", || mover.copies() == 0 && mover.count_steps("ended", "REMOVE") == 4);
     assert_eq!(files.archived(), 4, "the MDTs must still mark the files as archived");
     daemon.start_again();
     files.wait_removed();
     daemon.wait_known(0);
-    assert_eq!(count(&mover, "received", "REMOVE"), 4, "each REMOVE must be dispatched once");
+    assert_eq!(mover.count_steps("received", "REMOVE"), 4, "each REMOVE must be dispatched once");
     let succeeded =
         entries_for(&files, "REMOVE").into_iter().filter(|entry| entry.status == Status::Succeeded);
     assert_eq!(succeeded.count(), 4);
@@ -231,7 +227,7 @@ fn unbound_restore_of_a_dead_mover_moves_to_another() {
     files.release();
     let readers: Vec<_> = (0..2).map(|number| bed.lustre().read(&files.path(number))).collect();
     // The ledger cannot show that a restore has begun: the daemon's keepalives also count as progress.
-    bed.wait("both restores have begun", || count(&slow, "begun", "RESTORE") == 2);
+    bed.wait("both restores have begun", || slow.count_steps("begun", "RESTORE") == 2);
     bed.wait("the MDTs have progress reports", || {
         entries_for(&files, "RESTORE").iter().all(|entry| entry.progress > 0)
     });
@@ -260,7 +256,7 @@ fn second_archive_is_rechecked_before_dispatch() {
     daemon.wait_mover("agent_1");
     let files = FileSet::create(&bed, 0..4);
     files.archive(&Request::archive(1));
-    bed.wait("the first archive of each file has begun", || count(&mover, "begun", "ARCHIVE") == 4);
+    bed.wait("the first archive of each file has begun", || mover.count_steps("begun", "ARCHIVE") == 4);
     files.archive(&Request::archive(1));
     daemon.wait_known(8);
     assert_eq!(daemon.status()["pending_archive"], Value::from(4), "the second archives must stay queued");
@@ -271,7 +267,7 @@ fn second_archive_is_rechecked_before_dispatch() {
         let outcomes = outcomes(entries_for(&files.part(number..number + 1), "ARCHIVE"));
         assert_eq!(outcomes, [(Status::Succeeded, 0), (Status::Failed, EALREADY)]);
     }
-    assert_eq!(count(&mover, "received", "ARCHIVE"), 4);
+    assert_eq!(mover.count_steps("received", "ARCHIVE"), 4);
     assert!(files.states().iter().all(|state| state & (ARCHIVED | HS_DIRTY) == ARCHIVED));
     daemon.wait_known(0);
 }
@@ -303,7 +299,7 @@ fn remove_redelivered_after_its_completion_is_dropped() {
         harness::log::has_event(&daemon.log(), "duplicate_dropped")
     });
     daemon.wait_known(0);
-    assert_eq!((entries_for(&files, "REMOVE").len(), count(&mover, "received", "REMOVE")), (1, 1));
+    assert_eq!((entries_for(&files, "REMOVE").len(), mover.count_steps("received", "REMOVE")), (1, 1));
     assert_eq!(other.copies(), 1);
     assert_eq!(bed.lustre().read(&files.path(0)).finish_text(), Ok("foo.0\n".to_owned()));
 }
@@ -352,7 +348,7 @@ fn requests_dropped_by_a_copytool_eventually_fail() {
     files.remove(&Request::default());
     files.wait_ended();
     assert_eq!(outcomes(entries_for(&files, "REMOVE")), [(Status::Failed, EIO); 2]);
-    assert_eq!(count(&mover, "dropped", "REMOVE"), 2);
+    assert_eq!(mover.count_steps("dropped", "REMOVE"), 2);
     assert_eq!((files.archived(), mover.copies()), (2, 2));
     daemon.wait_known(0);
 }

@@ -12,10 +12,6 @@ use harness::{
     TestbedSettings, Value, json, known, skip,
 };
 
-fn count(mover: &Mover<'_>, step: &str, action: &str) -> usize {
-    mover.journal().iter().filter(|entry| entry.step == step && entry.action == action).count()
-}
-
 /// Returns the items in a reply to `recv`.
 fn work_in(answer: &Value) -> Vec<Value> {
     answer["hsm_action_list"]["list"].as_array().cloned().unwrap_or_default()
@@ -96,7 +92,7 @@ fn one_peer_does_not_stop_the_others() {
     let files = FileSet::create(&bed, 0..10);
     files.archive(&Request::default());
     files.wait_archived();
-    assert_eq!(count(&mover, "begun", "ARCHIVE"), 10);
+    assert_eq!(mover.count_steps("begun", "ARCHIVE"), 10);
     assert!(daemon.is_running());
     drop(hostile);
 }
@@ -147,7 +143,7 @@ fn assignments_survive(bed: &Testbed, end: impl Fn(&mut Daemon<'_>)) {
     let mut first = MoverSettings::new(bed, "agent_1", 1).behind(&gate).start(bed);
     let files = FileSet::create(bed, 0..10);
     files.archive(&Request::default());
-    bed.wait("three archives have begun", || count(&first, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || first.count_steps("begun", "ARCHIVE") == 3);
     // Pause the first mover, so that it cannot reconnect before the second one has done all other requests.
     first.signal(Signal::STOP);
     end(&mut daemon);
@@ -184,7 +180,7 @@ fn reconnects_with_batches_and_cancels() {
     let mut mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..9);
     files.archive(&Request::data("tag=n0"));
-    bed.wait("three archives have begun", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || mover.count_steps("begun", "ARCHIVE") == 3);
     let begun: BTreeSet<String> =
         mover.journal().into_iter().filter(|s| s.step == "begun").map(|s| s.fid).collect();
 
@@ -205,7 +201,7 @@ fn reconnects_with_batches_and_cancels() {
     // Repeat with a lost connection: this time the daemon crashes and the mover keeps running.
     let more = FileSet::create(&bed, 20..29);
     more.archive(&Request::data("tag=n1"));
-    bed.wait("the next three archives have begun", || count(&mover, "begun", "ARCHIVE") == 6);
+    bed.wait("the next three archives have begun", || mover.count_steps("begun", "ARCHIVE") == 6);
     // Requests that are still in the kernel pipe would be lost in a crash.
     daemon.wait_known(9);
     daemon.crash_and_restart();
@@ -268,7 +264,7 @@ fn limits_hold_across_reconnects() {
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..20);
     files.archive(&Request::default());
-    bed.wait("three archives have begun", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || mover.count_steps("begun", "ARCHIVE") == 3);
     daemon.wait_known(20);
     for _ in 0..3 {
         daemon.crash_and_restart();
@@ -279,7 +275,7 @@ fn limits_hold_across_reconnects() {
             (Some(3), Some(17)),
             "{status}"
         );
-        assert_eq!(count(&mover, "received", "ARCHIVE"), 3);
+        assert_eq!(mover.count_steps("received", "ARCHIVE"), 3);
     }
     gate.open();
     files.wait_archived();
@@ -456,7 +452,7 @@ fn a_cut_off_mover_does_not_block_its_id() {
     let far = mover(MoverSettings::new(&bed, "agent_1", 1)).prefix(network.prefix()).start(&bed);
     let files = FileSet::create(&bed, 0..10);
     files.archive(&Request::default());
-    bed.wait("three archives have begun", || count(&far, "begun", "ARCHIVE") == 3);
+    bed.wait("three archives have begun", || far.count_steps("begun", "ARCHIVE") == 3);
     let ehlo = json!({"command": "ehlo", "fsname": "testfs0", "id": "agent_1", "archive_ids": []});
     let refused = daemon.connect().ask(&ehlo);
     assert_eq!(refused["status"], 17, "the id must be refused while its owner is reachable: {refused}");

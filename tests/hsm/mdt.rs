@@ -10,10 +10,6 @@ use harness::{
     TestbedSettings, write_program,
 };
 
-fn count(mover: &Mover<'_>, step: &str, action: &str) -> usize {
-    mover.journal().iter().filter(|entry| entry.step == step && entry.action == action).count()
-}
-
 /// Returns a `reconcile_command` line that reads these parameters from the MDTs, as `ssh MDS lctl get_param`
 /// would.
 pub(crate) fn reconcile_command(bed: &Testbed, names: &[&str]) -> String {
@@ -73,7 +69,7 @@ fn long_queued_or_running_requests_do_not_time_out() {
     daemon.wait_mover("agent_1");
     let files = FileSet::create(&bed, 0..10);
     files.archive(&Request::archive(1));
-    bed.wait("two requests are running and eight are queued", || count(&mover, "begun", "ARCHIVE") == 2);
+    bed.wait("two requests are running and eight are queued", || mover.count_steps("begun", "ARCHIVE") == 2);
     for number in [20, 21] {
         wait_for_mdt_timeout(&bed, &FileSet::create(&bed, number..number + 1));
     }
@@ -99,7 +95,7 @@ fn archives_interrupted_by_an_eviction_complete() {
     daemon.wait_mover("agent_1");
     let files = FileSet::create(&bed, 0..3);
     files.archive(&Request::archive(1));
-    bed.wait("the archives have begun", || count(&mover, "begun", "ARCHIVE") == 3);
+    bed.wait("the archives have begun", || mover.count_steps("begun", "ARCHIVE") == 3);
     let client = bed.lustre().client();
     let calls = |name: &str| client.calls().unwrap().iter().filter(|call| call.name == name).count();
     for index in 0..2 {
@@ -136,7 +132,7 @@ fn user_cancels_queued_requests() {
     let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     files.part(4..6).wait_archived();
     files.wait_ended();
-    assert_eq!((files.archived(), count(&mover, "begun", "ARCHIVE")), (2, 2));
+    assert_eq!((files.archived(), mover.count_steps("begun", "ARCHIVE")), (2, 2));
 }
 
 /// Both MDTs restart while archives, removes and restores are queued; two of the restores have a blocked
@@ -207,7 +203,7 @@ fn requests_running_during_an_mdt_restart_complete() {
     restored.part(1..4).restore(&Request::default());
     removed.remove(&Request::default());
     new.archive(&Request::archive(1));
-    let begun = |action| count(&mover, "begun", action);
+    let begun = |action| mover.count_steps("begun", action);
     bed.wait("all requests have begun", || {
         (begun("RESTORE"), begun("REMOVE"), begun("ARCHIVE")) == (4, 4, 12)
     });
@@ -223,7 +219,7 @@ fn requests_running_during_an_mdt_restart_complete() {
     // The first attempt deleted the copies, so the daemon completes the resubmitted removes without a mover.
     // No file may stay marked as archived without a copy, because releasing it would destroy its data.
     assert_eq!(mover.copies(), restored.len() + new.len());
-    assert_eq!(count(&mover, "begun", "REMOVE"), removed.len());
+    assert_eq!(mover.count_steps("begun", "REMOVE"), removed.len());
     removed.wait_removed();
     check_done_once(&removed.entries());
 }

@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use harness::{Daemon, FileSet, Mover, MoverSettings, Request, Settings, Testbed, write_program};
 
@@ -180,8 +179,6 @@ fn http_locator_selects_the_host() {
 /// Builds a mock `libphobos_store`. It locates an object named `HOST/...` on that host, and aborts the
 /// process for `crash/...`.
 fn build_phobos(bed: &Testbed, copies: bool) -> PathBuf {
-    let source = bed.directory().join("phobos.c");
-    let library = bed.directory().join("libphobos_store.so");
     let copy = if copies { "const char *copy, " } else { "" };
     let text = format!(
         r#"
@@ -206,10 +203,7 @@ fn build_phobos(bed: &Testbed, copies: bool) -> PathBuf {
         }}
         "#
     );
-    std::fs::write(&source, text).unwrap();
-    let status = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
-    assert!(status.expect("a C compiler is installed").success());
-    library
+    bed.compile_library("libphobos_store.so", &text)
 }
 
 fn name_object(files: &FileSet<'_>, number: u32, oid: &str) {

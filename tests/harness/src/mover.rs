@@ -259,6 +259,11 @@ impl Mover<'_> {
         read_journal(&self.settings.journal_path(self.bed))
     }
 
+    /// Counts the steps of one kind in [`Self::journal`].
+    pub fn count_steps(&self, step: &str, action: &str) -> usize {
+        self.journal().iter().filter(|entry| entry.step == step && entry.action == action).count()
+    }
+
     pub fn log(&self) -> String {
         self.process.log()
     }

@@ -178,6 +178,17 @@ impl Testbed {
         &self.library
     }
 
+    /// Compiles C source code into the shared library `name`, and returns its path.
+    pub fn compile_library(&self, name: &str, source_code: &str) -> PathBuf {
+        let library = self.directory().join(name);
+        let source = library.with_extension("c");
+        std::fs::write(&source, source_code).expect("the test's directory is writable");
+
+        let status = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
+        assert!(status.expect("a C compiler is installed").success(), "cannot compile {name}");
+        library
+    }
+
     /// Preloads another library into the daemon and movers, and sets `variable` to `file` for it.
     pub fn preload(&mut self, library: &Path, variable: &str, file: &Path) {
         self.preloaded.push((library.to_owned(), variable.to_owned(), file.to_owned()));

@@ -222,11 +222,8 @@ fn judge_after_restart(entries: &[Entry], marks: &Marks, _: &mut Tally) -> Vec<S
 fn wall_clock_jumps_have_no_effect() {
     const YEAR: i64 = 365 * 86_400;
     let mut bed = bed("kill-clock");
-    let library = bed.directory().join("clock.so");
+    let library = bed.compile_library("clock.so", include_str!("clock.c"));
     let clock = bed.directory().join("clock");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/stress/hsm_kill/clock.c");
-    let made = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status();
-    assert!(made.is_ok_and(|status| status.success()), "cannot compile {source}");
     let set = |seconds: i64| {
         let file = File::options().write(true).create(true).truncate(false).open(&clock).unwrap();
         file.write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
