@@ -221,3 +221,30 @@ fn the_daemon_follows_an_mdt_and_rejects_a_truncated_list() {
     assert_eq!(reconcile()["waiting"], 4002);
     assert_eq!(bed.alerts("reconcile_failed"), [""; 0]);
 }
+
+#[test]
+fn a_request_log_that_keeps_blocking_is_critical() {
+    let bed = Testbed::start("observers-blocked");
+    let ([_first, second], settings) = start_site(&bed);
+    let daemon = start_successor(&bed, settings.line("reconcile_timeout_sec 12"));
+    text(&bed, &["hsm", "reconcile"]);
+
+    // The observer's read blocks for as long as this FIFO has a writer.
+    let actions = directory_of(&bed, 1).join("hsm/actions");
+    std::fs::remove_file(&actions).unwrap();
+    rustix::fs::mkfifoat(rustix::fs::CWD, &actions, rustix::fs::Mode::RWXU).unwrap();
+    let writer = std::fs::File::options().read(true).write(true).open(&actions).unwrap();
+
+    // The next reconciliation is an hour away, so a search for forgotten requests has to notice the stall.
+    bed.wait("a search fails", || !harness::log::events(&daemon.log(), "search_failed").is_empty());
+    assert_eq!(bed.wait_alert("reconcile_failed")["severity"], "warning");
+    text(&bed, &["hsm", "reconcile"]);
+    let alert = bed.wait_alert("reconcile_failed");
+    assert_eq!(alert["severity"], "critical");
+    assert!(alert["text"].to_string().contains(&second.address), "{alert}");
+
+    copy_parameters(&bed);
+    drop(writer);
+    text(&bed, &["hsm", "reconcile"]);
+    assert_eq!(bed.alerts("reconcile_failed"), [""; 0]);
+}

@@ -14,7 +14,7 @@ fn warning(kind: AlertKind, subject: &str, text: String, action: Option<Suggeste
     alert::new(Severity::Warning, kind, subject, text, action)
 }
 
-/// Returns the warnings about predecessors (earlier daemons that did not stop cleanly), requests that were
+/// Returns the alerts about predecessors (earlier daemons that did not stop cleanly), requests that were
 /// not adopted, forgotten restores, MDTs without an observer, and a failed reconciliation.
 pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<HsmAlert> {
     let mut alerts = Vec::new();
@@ -39,11 +39,22 @@ pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<HsmAl
         alerts.push(unobserved_mdt_alert(&mdt, last_observer.as_deref(), &condition.observer_errors));
     }
 
-    if let Some(failure) = &condition.failure {
+    if let Some(observer) = &condition.blocked_log {
+        alerts.push(blocked_log_alert(observer));
+    } else if let Some(failure) = &condition.failure {
         let text = format!("cannot reconcile with the MDTs, so lost requests are not recovered: {failure}");
         alerts.push(warning(AlertKind::ReconcileFailed, "", text, Some(reconcile_again(condition))));
     }
     alerts
+}
+
+fn blocked_log_alert(observer: &str) -> HsmAlert {
+    let text = format!(
+        "hsm.actions of an MDT on {observer} does not respond, so readers of released files may hang. Before Lustre \
+         2.16, an MDT's HSM coordinator can deadlock when it starts. Do not unmount the MDT or set hsm_control, because \
+         both would block. Follow \"An MDT's coordinator is deadlocked\" in docs/hsm/troubleshooting.md"
+    );
+    alert::new(Severity::Critical, AlertKind::ReconcileFailed, "", text, None)
 }
 
 /// Returns the action that reconciles from the configured source, or from an upload if there is none.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::forgotten_restores::StuckRestores;
+use super::observers::Address;
 use super::predecessors::Predecessor;
 
 /// How long an MDT that an observer has served may be missing before an alert is raised. One failed query is
@@ -18,6 +19,8 @@ pub(crate) struct Condition {
     pub has_lustre: bool,
     /// The error of the latest reconciliation from the configured source.
     pub failure: Option<String>,
+    /// The observer at which `hsm.actions` keeps stalling. `failure` is then set too.
+    pub blocked_log: Option<String>,
     /// The latest listing had only settings, so it could not recover any request.
     pub lacks_request_list: bool,
     pub predecessors: Vec<Predecessor>,
@@ -45,6 +48,28 @@ pub(crate) enum Unadopted {
         host: String,
         count: u64,
     },
+}
+
+/// Tracks the stalls of `hsm.actions`. A coordinator that deadlocks at its start holds the lock of that log for good
+/// (`hsm_restore_cb` before LU-15132), and `hsm_control` still shows `enabled`.
+#[derive(Debug, Default)]
+pub(super) struct LogStalls {
+    /// The observer at which the latest reconciliation has stalled.
+    observer: Option<Address>,
+    is_repeated: bool,
+}
+
+impl LogStalls {
+    /// Records a reconciliation, with the observer at which it has stalled.
+    pub(super) fn record(&mut self, observer: Option<&Address>) {
+        self.is_repeated = self.observer.as_ref() == observer;
+        self.observer = observer.cloned();
+    }
+
+    /// One stall does not count, because it also happens if a server fails during the listing.
+    pub(super) fn blocked_observer(&self) -> Option<&Address> {
+        if self.is_repeated { self.observer.as_ref() } else { None }
+    }
 }
 
 /// Tracks which observer serves each MDT.

@@ -17,6 +17,9 @@ pub(crate) enum ListingError {
     Command(#[from] CommandError),
     #[error("observer {address}: {source}")]
     Observer { address: Address, source: ObserverError },
+    /// The observer has served `hsm.active_requests`, and then waited in vain for `hsm.actions`.
+    #[error("observer {address}: {source}")]
+    LogStalled { address: Address, source: ObserverError },
     #[error("no observer serves an MDT of {fsname}{}", quote_observer_errors(.observer_errors))]
     NoMdt { fsname: String, observer_errors: Vec<String> },
     /// The observers have failed, and so has `reconcile_command`, which is the fallback.
@@ -31,6 +34,17 @@ pub(crate) enum ListingError {
     NotConfirmed(Duration),
     #[error("the daemon is stopping")]
     Stopping,
+}
+
+impl ListingError {
+    /// Returns the observer at which `hsm.actions` has stalled, if that is the cause.
+    pub(super) fn stalled_observer(&self) -> Option<&Address> {
+        match self {
+            Self::LogStalled { address, .. } => Some(address),
+            Self::BothSources { observers, .. } => observers.stalled_observer(),
+            _ => None,
+        }
+    }
 }
 
 /// Formats the first few errors as the end of a message.

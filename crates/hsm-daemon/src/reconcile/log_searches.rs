@@ -93,7 +93,10 @@ impl LogSearches {
     /// Logs the first of several failures in a row. The reconciliations raise the alert for a source that fails.
     pub(super) fn record_failure(&mut self, error: &dyn std::error::Error, reading_time: Duration) {
         if !std::mem::replace(&mut self.has_failed, true) {
-            tracing::warn!("cannot search the MDTs' logs for forgotten requests: {error}");
+            tracing::warn!(
+                event = "search_failed",
+                "cannot search the MDTs' logs for forgotten requests: {error}"
+            );
         }
         self.next_at = Instant::now() + schedule::search_pause(SearchReason::Retry, 0, reading_time);
     }

@@ -37,7 +37,7 @@ use lustreapi_sys::Fid;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
-use self::condition::{Condition, Coverage, Unadopted};
+use self::condition::{Condition, Coverage, LogStalls, Unadopted};
 use self::error::ListingError;
 use self::forgotten_restores::StuckRestores;
 use self::known_settings::{KnownSettings, RegistrationState};
@@ -148,6 +148,7 @@ struct State {
     is_repairing_restores: bool,
     /// The error of the latest reconciliation from the configured source.
     failure: Option<String>,
+    log_stalls: LogStalls,
     /// The callers that wait for the next reconciliation from the configured source.
     waiters: Vec<oneshot::Sender<RunResult>>,
     lacks_request_list: bool,
@@ -292,6 +293,7 @@ impl Reconciler {
             has_listing_source,
             has_lustre: self.mount.is_some(),
             failure: state.failure.clone(),
+            blocked_log: state.log_stalls.blocked_observer().map(ToString::to_string),
             lacks_request_list: state.lacks_request_list,
             predecessors,
             unadopted: state.unadopted.clone(),

@@ -37,6 +37,8 @@ const MAX_COUNTER_AGE: Duration = Duration::from_secs(30);
 /// While an administrator uploads a listing, the next round waits. It checks at this interval whether the
 /// upload has finished.
 const UPLOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A list has stalled if no data has arrived for this long before its failure. An observer gives up after 30 seconds.
+const MIN_STALL_TIME: Duration = Duration::from_secs(10);
 const ALL_LISTS: &[List] = &[List::ActiveRequests, List::Actions];
 
 /// The task that runs periodic reconciliation.
@@ -202,6 +204,7 @@ impl Periodic {
     fn report_no_source(&self) {
         let mut state = self.reconciler.state.lock();
         state.failure = None;
+        state.log_stalls.record(None);
         state.stuck_restores = None;
         drop(state);
         for waiter in self.reconciler.take_waiters() {
@@ -252,6 +255,9 @@ impl Periodic {
         let Some(result) = self.reconcile_from_any_source(round, is_requested, history).await else { return };
         let is_finished = result.as_ref().is_ok_and(|outcome| !outcome.needs_follow_up);
         history.unfinished_rounds = if is_finished { 0 } else { history.unfinished_rounds.saturating_add(1) };
+
+        let stalled_observer = result.as_ref().err().and_then(ListingError::stalled_observer);
+        self.reconciler.state.lock().log_stalls.record(stalled_observer);
 
         // Log only the first of several failures in a row. The alert shows the latest one.
         let failure = result.as_ref().err().map(ToString::to_string);
@@ -415,7 +421,13 @@ impl Periodic {
         let began = Instant::now();
         match self.read_for_search(settings).await {
             Ok(mut session) => self.shell.queue_forgotten_archives(searches.record(&mut session)),
-            Err(error) => searches.record_failure(&error, began.elapsed()),
+            Err(error) => {
+                // Only a round raises the alert, and the next one can be an hour away.
+                if error.stalled_observer().is_some() && self.reconciler.state.lock().failure.is_none() {
+                    self.reconciler.listing_requested.notify_one();
+                }
+                searches.record_failure(&error, began.elapsed());
+            }
         }
     }
 
@@ -561,10 +573,19 @@ async fn read(
     let deadline = tokio::time::Instant::now() + limit;
     for list in lists {
         for (address, _) in &survey.servers {
-            tokio::time::timeout_at(deadline, observers.read(address, *list, &mut take))
-                .await
-                .unwrap_or(Err(ObserverError::ListsTimeout(limit)))
-                .map_err(|source| ListingError::Observer { address: address.clone(), source })?;
+            let mut silent_since = Instant::now();
+            let take_part = async |bytes: &[u8]| {
+                take(bytes).await;
+                silent_since = Instant::now();
+            };
+            let result = tokio::time::timeout_at(deadline, observers.read(address, *list, take_part)).await;
+            let Err(source) = result.unwrap_or(Err(ObserverError::ListsTimeout(limit))) else { continue };
+
+            let address = address.clone();
+            if *list == List::Actions && silent_since.elapsed() >= MIN_STALL_TIME {
+                return Err(ListingError::LogStalled { address, source });
+            }
+            return Err(ListingError::Observer { address, source });
         }
     }
     Ok(())
