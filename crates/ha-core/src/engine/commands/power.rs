@@ -21,7 +21,11 @@ impl View<'_> {
 
         let mut consequences = vec![format!("{host} will be powered off")];
         for group in self.groups_on(host) {
-            consequences.push(if self.is_managed(&group) {
+            let is_stopped =
+                self.config.groups.get(&group).is_some_and(|group| self.is_stopped_by_operator(group));
+            consequences.push(if is_stopped {
+                format!("{group} will not be started elsewhere, because an operator has stopped it")
+            } else if self.is_managed(&group) {
                 format!("{group} will be started on another host once {host} is proven to be off")
             } else if self.is_managed_apart_from_hosts(&group) {
                 format!("{group} may be started on another host once {host} is proven to be off, despite the maintenance")

@@ -108,6 +108,23 @@ fn a_stop_that_does_not_succeed_ends_in_fencing() {
 }
 
 #[test]
+fn a_fencing_promises_no_failover_for_a_group_that_an_operator_is_stopping() {
+    let mut harness = Harness::at_home(pair());
+    let preview = |harness: &mut Harness| {
+        let fence = Command::Fence { host: "h0".into(), force: false };
+        harness.submit_with(fence, true).unwrap().consequences.remove(1)
+    };
+    assert_eq!(preview(&mut harness), "pool0 will be started on another host once h0 is proven to be off");
+
+    harness.host("h0").hung.insert(("stop", "ost0".into()));
+    harness.submit(stop("pool0")).unwrap();
+    assert_eq!(
+        preview(&mut harness),
+        "pool0 will not be started elsewhere, because an operator has stopped it"
+    );
+}
+
+#[test]
 fn previews_and_progress_describe_the_command() {
     let mut harness = Harness::at_home(pair());
     for (command, expected) in [
