@@ -8,7 +8,7 @@ use coordinatool_observer_api::targets::Recovery;
 use super::Severity::{Critical, Warning};
 use super::target::awaits_start;
 use super::{Alert, AlertSubject, Fault, Step, abbreviated_list, ha, recovery};
-use crate::site::outage::{Fencing, Outage, OutageEvidence, Placement};
+use crate::site::outage::{Fencing, Outage, OutageCause, OutageEvidence, Placement};
 use crate::site::target::Target;
 use crate::site::{Server, Site};
 use crate::time::time_of_day;
@@ -39,13 +39,21 @@ fn server_down(site: &Site, outage: &Outage<'_>) -> Alert {
 fn server_history(outage: &Outage<'_>, now: u64) -> String {
     let since = outage.since.map(|since| format!(" at {}", time_of_day(since, now))).unwrap_or_default();
     let fencing = match outage.fencing {
-        Fencing::NotNeeded => return format!("the server was shut down{since}"),
-        Fencing::Unknown => String::new(),
+        Fencing::NotNeeded | Fencing::Unknown => String::new(),
         Fencing::Pending => " and has not been fenced yet".to_owned(),
         Fencing::Failed => ", and fencing has failed".to_owned(),
         Fencing::Done(at) => format!(" and was fenced (powered off) at {}", time_of_day(at, now)),
     };
-    format!("the server stopped responding{since}{fencing}")
+    format!("the server {}{since}{fencing}", first_step(outage))
+}
+
+/// Describes how the outage began, as the rest of a sentence about the server.
+fn first_step(outage: &Outage<'_>) -> &'static str {
+    match (outage.cause, outage.fencing) {
+        (OutageCause::Operator, _) => "was taken down by an operator",
+        (OutageCause::Server, Fencing::NotNeeded) => "was shut down",
+        (OutageCause::Server, _) => "stopped responding",
+    }
 }
 
 /// Describes the targets that are furthest from serving clients again.
@@ -97,8 +105,7 @@ fn steps(outage: &Outage<'_>) -> Vec<Step> {
     let server = outage.server;
     let mut steps = Vec::new();
     if let Some(at) = outage.since {
-        let verb = if outage.fencing == Fencing::NotNeeded { "was shut down" } else { "stopped responding" };
-        steps.push(Step { at, text: format!("{server} {verb}") });
+        steps.push(Step { at, text: format!("{server} {}", first_step(outage)) });
     }
     if let Fencing::Done(at) = outage.fencing {
         steps.push(Step { at, text: format!("{server} was fenced (powered off)") });

@@ -281,6 +281,25 @@ fn a_failover_is_one_incident_with_a_timeline() {
 }
 
 #[test]
+fn only_a_server_that_was_lost_has_stopped_responding() {
+    let event = |at: i64, event: &str, by: &str| json!({"at": at * 1_000_000_000, "event": event, "object": "x", "by": by});
+    let fenced = [event(112, "fencing", "anna"), event(113, "fence", "manager")];
+    for (earlier, expected) in [
+        (event(20, "connected", "manager"), "112 x was taken down by an operator"),
+        (event(110, "lost", "manager"), "110 x stopped responding"),
+    ] {
+        let mut monitor = Monitor::default();
+        receive_targets(&mut monitor.site, "x", 100, 100, json!([{"name": MDT}]));
+        monitor.set_manager("off", None, json!([]), &[&[earlier], &fenced[..]].concat());
+
+        assert_eq!(
+            timeline(&monitor.only_incident(114).record),
+            [expected, "113 x was fenced (powered off)"]
+        );
+    }
+}
+
+#[test]
 fn a_failover_by_pacemaker_is_one_incident() {
     let mut monitor = Monitor::default();
     receive_targets(&mut monitor.site, "x", 100, 100, json!([{"name": MDT}]));

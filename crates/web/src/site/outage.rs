@@ -22,6 +22,7 @@ pub(crate) struct Outage<'a> {
     pub evidence: OutageEvidence<'a>,
     /// When the server last responded. `None` if it was already down when the web UI started.
     pub since: Option<u64>,
+    pub cause: OutageCause,
     pub fencing: Fencing,
     /// The targets that ran on the server. A resource group without a known target is listed under its own
     /// name.
@@ -44,6 +45,14 @@ pub(crate) enum OutageEvidence<'a> {
     Pacemaker,
     /// Other servers have mounted the server's targets.
     MovedTargets,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OutageCause {
+    /// The server has failed or was shut down. [`Fencing::NotNeeded`] tells these apart.
+    Server,
+    /// An operator has asked for the power-off of a server that had not been declared lost.
+    Operator,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +153,7 @@ impl Site {
     ) -> Outage<'a> {
         let name = host.id.as_str();
         let events = &self.managers[at].events;
-        let (began, mut fencing) = host_history(events, name);
+        let HostHistory { began, cause, mut fencing } = host_history(events, name);
         let began = began.unwrap_or(host.since);
         // The host is off, although the events show no successful fencing.
         if host.state == HostState::Off && matches!(fencing, Fencing::Pending | Fencing::Failed) {
@@ -160,7 +169,7 @@ impl Site {
         }
 
         let evidence = OutageEvidence::Manager { at, status };
-        Outage { server: name, evidence, since: Some(seconds(began)), fencing, targets }
+        Outage { server: name, evidence, since: Some(seconds(began)), cause, fencing, targets }
     }
 
     /// Returns where the targets of a group that ran on `failed_server` are now.
@@ -198,7 +207,7 @@ impl Site {
             _ => return None,
         };
         let since = Some(server.targets_read_at).filter(|at| *at > 0);
-        Some(Outage { server: name, evidence, since, fencing, targets })
+        Some(Outage { server: name, evidence, since, cause: OutageCause::Server, fencing, targets })
     }
 }
 
@@ -234,18 +243,27 @@ impl<'a> GroupLocations<'a> {
     }
 }
 
-/// Returns when a host went down (in nanoseconds) and how far fencing has got, from the manager's events
-/// since the host last connected.
-fn host_history(events: &[DetailedEvent], host: &str) -> (Option<i64>, Fencing) {
+/// What the manager's events show about a host since it last connected.
+struct HostHistory {
+    /// When the host went down, in nanoseconds.
+    began: Option<i64>,
+    cause: OutageCause,
+    fencing: Fencing,
+}
+
+fn host_history(events: &[DetailedEvent], host: &str) -> HostHistory {
     let mut began = None;
+    let mut cause = OutageCause::Server;
     let mut fencing = Fencing::Pending;
     for event in events.iter().filter(|event| event.object == host) {
         match event.kind() {
             EventKind::Connected => {
                 began = None;
+                cause = OutageCause::Server;
                 fencing = Fencing::Pending;
                 continue;
             }
+            EventKind::Fencing if began.is_none() && !event.is_by_manager() => cause = OutageCause::Operator,
             EventKind::Lost | EventKind::Fencing => {}
             EventKind::FenceFailed => fencing = Fencing::Failed,
             EventKind::Fence | EventKind::ConfirmOff => fencing = Fencing::Done(seconds(event.at)),
@@ -254,5 +272,5 @@ fn host_history(events: &[DetailedEvent], host: &str) -> (Option<i64>, Fencing) 
         }
         began.get_or_insert(manager::cause_time(event));
     }
-    (began, fencing)
+    HostHistory { began, cause, fencing }
 }
