@@ -130,6 +130,12 @@ impl fmt::Display for MdtWarning {
     /// Describes the problem with an MDT's settings in one line, and names the parameter to check.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            // Lustre refuses to enable a coordinator in this state (mdt_coordinator.c `cdt_transition`).
+            Self::NotEnabled(mdt, Control::Stopping) => write!(
+                f,
+                "the HSM coordinator of {mdt} is stopping and dispatches no requests. That is normal during an \
+                 unmount. If it lasts, see \"An MDT's coordinator is deadlocked\" in docs/hsm/troubleshooting.md"
+            ),
             Self::NotEnabled(mdt, control) => write!(
                 f,
                 "the HSM coordinator of {mdt} is {} and dispatches no requests: {}",
@@ -399,6 +405,7 @@ mod tests {
         let some = messages(&tunables, 9);
         assert_eq!(some.len(), 2);
         assert!(some[0].contains("lus-MDT0000 is stopping") && some[1].contains("no copytool is registered"));
+        assert!(!some[0].contains("hsm_control=enabled"), "Lustre would refuse that: {}", some[0]);
         assert!(
             messages(&tunables, 10)[2].contains("lus-MDT0000 has reached its limit of 10 active requests")
         );
