@@ -35,29 +35,29 @@ impl Engine {
         self.keep_marks_of_unmounted_resources(old_config);
 
         for old in former {
-            if let Some(new) = self.successor_of(&old).cloned() {
-                let was_stopped = self.view().has_own_stop(&new.spec.id);
-                self.apply_decisions(&old.flags, &new);
-
-                // `ctool site start` ends only the stops of `ctool site shutdown`.
-                let has_inherited_stop = !was_stopped && self.view().has_own_stop(&new.spec.id);
-                if has_inherited_stop && old.starts_with_site {
-                    let group = new.spec.id.as_str().into();
-                    self.state.record(Record::Job(JobRecord::StoppedWithSite { group }));
-                }
-                if has_inherited_stop {
-                    for record in self.view().inherit_stop_doubts(&old.spec.id, &new.spec.id) {
-                        self.state.record(record);
-                    }
-                }
-            } else {
-                // A stop would keep an unrelated target down, or even unmount it.
+            let Some(new) = self.successor_of(&old).cloned() else {
+                // The resource may also have been removed, and may return, so its old name keeps the decisions. A stop
+                // is not passed on, because it would keep an unrelated target down, or even unmount it.
                 let hands_off = GroupFlags { stopped: false, ..old.flags.clone() };
-                let possible = self.possible_successors(&old, old_config);
-                if possible.is_empty() || hands_off == GroupFlags::default() {
-                    continue;
+                for possible in self.possible_successors(&old, old_config) {
+                    self.apply_decisions(&hands_off, &possible);
                 }
-                possible.iter().for_each(|new| self.apply_decisions(&hands_off, new));
+                continue;
+            };
+
+            let was_stopped = self.view().has_own_stop(&new.spec.id);
+            self.apply_decisions(&old.flags, &new);
+
+            // `ctool site start` ends only the stops of `ctool site shutdown`.
+            let has_inherited_stop = !was_stopped && self.view().has_own_stop(&new.spec.id);
+            if has_inherited_stop && old.starts_with_site {
+                let group = new.spec.id.as_str().into();
+                self.state.record(Record::Job(JobRecord::StoppedWithSite { group }));
+            }
+            if has_inherited_stop {
+                for record in self.view().inherit_stop_doubts(&old.spec.id, &new.spec.id) {
+                    self.state.record(record);
+                }
             }
 
             // A later resource with one of the old names must not inherit the decisions.

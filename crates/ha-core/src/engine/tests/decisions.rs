@@ -230,6 +230,38 @@ fn a_maintenance_covers_the_new_targets_if_its_own_loses_all_its_names() {
     }
 }
 
+/// The manager cannot tell whether the new target is the removed one, so the decision must cover both.
+#[test]
+fn a_decision_outlasts_a_reload_that_replaces_its_target_and_is_undone() {
+    let target = |name: &str, device: &str| {
+        let parameters = format!("{{target: {device}, mountpoint: /mnt/{name}}}");
+        config(&format!("{{name: {name}, kind: lustre/Lustre, parameters: {parameters}}}"), &[name])
+    };
+    let decisions = [
+        (Command::Unmanage { group: "t".into() }, Command::Manage { group: "other".into() }),
+        (maintenance("t", 600 * MINUTE), maintenance("other", Duration::ZERO)),
+    ];
+    for (decision, end_for_new_target) in decisions {
+        let mut harness = Harness::new(target("t", "/dev/sdb"));
+        harness.until("the target runs", |harness| harness.is_on("t", "h0"));
+        harness.submit(decision).unwrap();
+        harness.host("h0").active.clear();
+        harness.run(MINUTE);
+
+        // The decision that stays with the old name does not return to the new target.
+        let replaced = || Command::Reload { config: Box::new(target("other", "/dev/sdc")) };
+        harness.submit(replaced()).unwrap();
+        harness.run(MINUTE);
+        harness.submit(end_for_new_target).unwrap();
+        harness.submit(replaced()).unwrap();
+        harness.until("the new target runs", |harness| harness.is_on("other", "h0"));
+
+        harness.submit(Command::Reload { config: Box::new(target("t", "/dev/sdb")) }).unwrap();
+        harness.run(10 * MINUTE);
+        assert!(!harness.is_on("t", "h0") && !harness.is_on("t", "h1"), "{:?}", harness.log);
+    }
+}
+
 #[test]
 fn a_stop_from_before_a_removal_holds_unless_the_pool_returns_imported() {
     for (is_imported, is_stopped_again) in [(false, false), (true, false), (true, true)] {
