@@ -143,6 +143,10 @@ fn a_listing_without_a_copytool_raises_an_alert_until_the_registration_is_renewe
 
 /// Starts a second daemon on the test bed's mount 2, with its own address and store.
 pub(crate) fn other_daemon(bed: &Testbed, lines: &str) -> Process {
+    Process::spawn("other", other_daemon_command(bed, lines), &bed.log_path("other"))
+}
+
+fn other_daemon_command(bed: &Testbed, lines: &str) -> Command {
     let directory = bed.directory().join("other");
     std::fs::create_dir_all(&directory).unwrap();
     let configuration = directory.join("coordinatool.conf");
@@ -156,11 +160,47 @@ pub(crate) fn other_daemon(bed: &Testbed, lines: &str) -> Process {
     std::fs::write(&configuration, text).unwrap();
     let mut command = Command::new(bed.programs().path("coordinatool"));
     command.arg(bed.mount(2)).env("COORDINATOOL_CONF", configuration).env("LD_PRELOAD", bed.liblustreapi());
-    Process::spawn("other", command, &bed.log_path("other"))
+    command
 }
 
 fn other_log(bed: &Testbed) -> String {
     std::fs::read_to_string(bed.log_path("other")).unwrap_or_default()
+}
+
+/// On Lustre 2.15.8, a registration waits for an MDT that is away, and fails if that MDT evicts the client on its return.
+#[test]
+fn a_first_registration_that_fails_after_the_start_is_repeated() {
+    const SOURCE: &str = r#"
+        #define _GNU_SOURCE
+        #include <dlfcn.h>
+        #include <errno.h>
+        #include <stdlib.h>
+        #include <unistd.h>
+        int ioctl(int fd, unsigned long request, unsigned *argument)
+        {
+            /* LL_IOC_HSM_CT_START, without LK_FLG_STOP in `lk_flags`. */
+            if ((request & 0xffff) == ('f' << 8 | 213) && !(argument[5] & 1) && !access(getenv("AWAY"), F_OK)) {
+                while (!access(getenv("AWAY"), F_OK))
+                    usleep(10000);
+                errno = ESHUTDOWN;
+                return -1;
+            }
+            return ((int (*)(int, unsigned long, void *))dlsym(RTLD_NEXT, "ioctl"))(fd, request, argument);
+        }
+        "#;
+    let bed = Testbed::start("registration-late");
+    let away = bed.directory().join("away");
+    std::fs::write(&away, "").unwrap();
+    let libraries = [bed.compile_library("away.so", SOURCE), bed.liblustreapi().to_owned()];
+    let mut command = other_daemon_command(&bed, "archive_id 2");
+    command.env("AWAY", &away).env("LD_PRELOAD", std::env::join_paths(libraries).unwrap());
+    let _daemon = Process::spawn("other", command, &bed.log_path("other"));
+
+    bed.wait("the daemon starts without a registration", || {
+        harness::log::has_event(&other_log(&bed), "registration_delayed")
+    });
+    std::fs::remove_file(&away).unwrap();
+    bed.wait("the daemon is registered", || agents_of(&bed, "2") == bed.mdts());
 }
 
 #[test]

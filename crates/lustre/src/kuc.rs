@@ -143,7 +143,7 @@ impl Copytool {
     /// reader keeps retrying in the background.
     ///
     /// # Errors
-    /// Fails if the file system rejects the registration for any other reason.
+    /// Fails if the file system rejects the registration for any other reason, within `STARTUP_TIMEOUT`.
     pub fn start(
         mount: CurrentMount,
         archive_ids: Vec<u32>,
@@ -160,12 +160,14 @@ impl Copytool {
         archive_ids: Vec<u32>,
         notify: LustreCallback,
     ) -> Result<Self, MountError> {
-        let (first_result, first) = sync_channel(1);
+        // The channel has no buffer, so that the reader learns whether its result was received.
+        let (first_result, first) = sync_channel(0);
         let copytool = Self::read(mount, archive_ids, notify, Startup::Register { old, first_result })?;
         match first.recv_timeout(STARTUP_TIMEOUT) {
             Ok(registered) => registered?,
             Err(RecvTimeoutError::Timeout) => {
                 tracing::warn!(
+                    event = "registration_delayed",
                     "copytool registration is delayed because an MDT is not responding; it will \
                      complete when the MDT responds"
                 );
@@ -321,29 +323,31 @@ impl PipeReader {
         pipe
     }
 
-    /// Makes the first registration attempt, sends its result, and retries if the error is transient.
+    /// Makes the first registration attempt, and sends its result. Retries unless the caller has received an error.
     fn register_first(&self, first_result: &SyncSender<Result<(), MountError>>) -> Option<Pipe> {
-        // The caller may have timed out and dropped the receiver.
-        let report = |result| drop(first_result.try_send(result));
-        match self.register(&self.mount.get(), None) {
+        // Sending fails if the caller has stopped waiting.
+        let error = match self.register(&self.mount.get(), None) {
             Ok(pipe) => {
                 tracing::info!("Registered lustre copytool");
-                report(Ok(()));
-                Some(pipe)
+                let _ = first_result.send(Ok(()));
+                return Some(pipe);
             }
-            Err(error) if error.is_transient() => {
-                let text = error.to_string();
-                tracing::warn!(
-                    "{text}; retrying; no requests arrive from Lustre until registration succeeds"
-                );
-                report(Ok(()));
-                self.register_again(Some(text))
-            }
-            Err(error) => {
-                report(Err(error));
-                None
-            }
+            Err(error) => error,
+        };
+
+        // A daemon that is already running must retry after any error. An MDT that was away for a while, for
+        // example, can evict this client when it returns.
+        let text = error.to_string();
+        let is_transient = error.is_transient();
+        if !is_transient && first_result.send(Err(error)).is_ok() {
+            return None;
         }
+
+        tracing::warn!("{text}; retrying; no requests arrive from Lustre until registration succeeds");
+        if is_transient {
+            let _ = first_result.send(Ok(()));
+        }
+        self.register_again(Some(text))
     }
 
     /// Reads the pipe until the reader is stopped.
