@@ -12,11 +12,11 @@ use coordinatool_mover_link::guards::commit_restore;
 use lustreapi_sys::abi::{self, hsm_extent};
 
 use crate::attempts::{self, Attempt};
-use crate::engine::{self, NameLookup};
+use crate::engine::NameLookup;
 use crate::real::Hcp;
 use crate::record::{Kind, Record};
 use crate::restore_size::{self, Mismatch};
-use crate::{archive_error, clock, guards, log, ost_outage, real, record, restore_progress};
+use crate::{archive_error, clock, guards, log, probe, real, record, restore_outage, restore_progress};
 
 /// A cookie that matches no request. MDTs count cookies up from the current Unix time in seconds.
 const NO_COOKIE: u64 = u64::MAX;
@@ -59,6 +59,15 @@ pub(crate) unsafe fn end(
         0 => volatile.as_ref().map_or(0, sync_restored_data),
         errval => errval,
     };
+
+    // SAFETY: `hcp` comes from the real begin and has not been freed.
+    if let Some(cause) = unsafe { temporary_fault(attempt, hcp, errval) } {
+        give_back(attempt, cause);
+        // If the restore fails after all, its error must not be taken for a missing copy.
+        if cause == TemporaryFault::VolatileFileDeleted {
+            errval = libc::ESTALE;
+        }
+    }
 
     let rc = if let Some(reason) = decide_withholding(attempt, errval) {
         if errval == 0 {
@@ -142,6 +151,54 @@ fn restored_wrong_size(attempt: &Attempt, released: &File, volatile: &File) -> b
     true
 }
 
+/// A fault of Lustre that has failed a restore, and that the next attempt need not have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+enum TemporaryFault {
+    #[error("the MDT has no OST for a new file")]
+    NoOst,
+    #[error("the MDT has deleted the restore's temporary file, probably because it has evicted this client")]
+    VolatileFileDeleted,
+}
+
+/// Returns the fault of Lustre that has failed a restore with `errval`, if any. This can block on the MDT.
+///
+/// # Safety
+///
+/// `hcp` must be the live action handle of `attempt`.
+unsafe fn temporary_fault(attempt: &Attempt, hcp: *const Hcp, errval: c_int) -> Option<TemporaryFault> {
+    if attempt.action != abi::HSMA_RESTORE || attempt.handle.is_unregistered() {
+        return None;
+    }
+
+    match errval.saturating_abs() {
+        libc::ERANGE => Some(TemporaryFault::NoOst),
+        // These errors can also come from the archive. An eviction closes the client's files at the MDT, which
+        // then deletes those without a name (`mdt_export_cleanup`), and answers their next sync with ENOENT.
+        libc::ENOENT | libc::EBADMSG | libc::EIO | libc::ESHUTDOWN => {
+            // SAFETY: the caller passes a live action.
+            let volatile = unsafe { volatile_file(hcp) }?;
+            let is_deleted = sync_restored_data(&volatile) == libc::ENOENT;
+            if is_deleted { Some(TemporaryFault::VolatileFileDeleted) } else { None }
+        }
+        _ => None,
+    }
+}
+
+/// Stops a restore, so that the daemon dispatches it again while its readers keep waiting. Does nothing if such
+/// faults have lasted too long.
+fn give_back(attempt: &Attempt, cause: TemporaryFault) {
+    let Attempt { key, handle, generation, .. } = *attempt;
+    if !handle.shared.restore_outage.record_fault(clock::now()) {
+        return;
+    }
+
+    log::line(Level::Warn, &format!("giving {key} back to the coordinator: {cause}"));
+    std::thread::sleep(restore_outage::RETRY_DELAY);
+    if !handle.shared.is_stopped(&key, generation) {
+        handle.shared.refuse(&key);
+    }
+}
+
 /// The reason why a completion is not reported to the MDT.
 #[derive(Debug, Clone, Copy)]
 enum Withhold {
@@ -180,21 +237,6 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
         return if is_cancelled { None } else { Some(Withhold::RemoveIsRunning) };
     }
 
-    // The daemon dispatches the restore again.
-    if action == abi::HSMA_RESTORE
-        && errno == libc::ERANGE
-        && handle.shared.ost_outage.record_refusal(clock::now())
-    {
-        log::line(
-            Level::Warn,
-            &format!("giving {key} back to the coordinator: the MDT has no OST for a new file"),
-        );
-        std::thread::sleep(ost_outage::RETRY_DELAY);
-        if !handle.shared.is_stopped(&key, attempt.generation) {
-            handle.shared.refuse(&key);
-        }
-    }
-
     // Another mover may have the request by now, and reporting this result to the MDT could end that mover's
     // attempt.
     if stop_if_not_assigned(attempt, errval) {
@@ -228,7 +270,7 @@ fn is_missing_copy(attempt: &Attempt, errno: c_int) -> bool {
         // daemon is the C daemon. A daemon that grants no leases is taken to be the C daemon.
         && handle.shared.has_lease()
         // ENOENT also occurs if the file was deleted, or if a restarted MDT has forgotten the request.
-        && !engine::is_gone(handle, &key.fid)
+        && !probe::is_gone(handle.by_fid_fd(), key.fid)
         // An empty progress report succeeds only if the MDT still has the request.
         && restore_progress(attempt, hsm_extent::default(), 0) == 0
 }

@@ -11,7 +11,7 @@ use coordinatool_hsm_protocol::shim::{Effect, Event, Level, MoverCompletion, Shi
 use coordinatool_mover_link::{Connection, Servers, net};
 use lustreapi_sys::abi::{hsm_action_list, lu_fid};
 use lustreapi_sys::hal::ActionList;
-use lustreapi_sys::{Fid, abi, ioctl};
+use lustreapi_sys::{abi, ioctl};
 
 use crate::children::{self, Children, Orphan};
 use crate::descriptors::watch;
@@ -442,17 +442,6 @@ fn log_bytes(operation: &str, bytes: &[u8]) {
     if log::enabled(Level::Debug) {
         log::line(Level::Debug, &format!("{operation} {}", String::from_utf8_lossy(bytes)));
     }
-}
-
-/// Returns whether the file with this FID no longer exists.
-pub(crate) fn is_gone(handle: &Handle, fid: &Fid) -> bool {
-    let Ok(name) = std::ffi::CString::new(fid.file_name()) else { return false };
-    // SAFETY: a zeroed `stat` is a valid output buffer.
-    let mut stat: libc::stat = unsafe { std::mem::zeroed() };
-    // SAFETY: the name is NUL-terminated and the buffer valid.
-    let rc =
-        unsafe { libc::fstatat(handle.by_fid_fd(), name.as_ptr(), &mut stat, libc::AT_SYMLINK_NOFOLLOW) };
-    rc < 0 && io::Error::last_os_error().raw_os_error() == Some(libc::ENOENT)
 }
 
 /// Reports a request as failed to the MDT although the copytool never began it.

@@ -6,9 +6,9 @@
 //! its request. Calls from programs that never register, and calls with handles of other libraries, pass
 //! through unchanged.
 //!
-//! The library starts no threads. The thread that calls recv (`llapi_hsm_copytool_recv`) drives the
-//! connection. Begin, progress and end also drive it, so that lease renewals and completions do not have to
-//! wait for a single-threaded copytool to call recv again.
+//! The library has no thread of its own, apart from the lookups of [`probe`]. The thread that calls recv
+//! (`llapi_hsm_copytool_recv`) drives the connection. Begin, progress and end also drive it, so that lease renewals
+//! and completions do not have to wait for a single-threaded copytool to call recv again.
 
 #![warn(unreachable_pub)]
 
@@ -27,9 +27,10 @@ mod handle;
 mod lock;
 mod log;
 mod memory;
-mod ost_outage;
+mod probe;
 mod real;
 mod record;
+mod restore_outage;
 mod restore_size;
 mod shared;
 
@@ -269,8 +270,10 @@ fn poll_for_list(handle: &'static Handle, engine: &mut Engine) -> (Option<Action
 fn run_blocking_task(handle: &'static Handle, task: BlockingTask) {
     match task {
         BlockingTask::Probe(key) => {
-            let gone = engine::is_gone(handle, &key.fid);
-            handle.with_engine(|engine| engine.probed(handle, key, gone));
+            // Without an answer, the request is probed again after its next timeout.
+            if let Some(gone) = probe::is_gone_unless_blocked(handle, key.fid) {
+                handle.with_engine(|engine| engine.probed(handle, key, gone));
+            }
         }
         BlockingTask::ReportFailure(item, errno) => engine::report_failure_to_mdt(handle, &item, errno),
     }

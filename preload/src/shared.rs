@@ -10,7 +10,7 @@ use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_mover_link::guards::SearchBudget;
 use lustreapi_sys::Fid;
 
-use crate::ost_outage::OstOutage;
+use crate::restore_outage::RestoreOutage;
 
 /// Size of the hash table of refused requests, several times the number that a mover can hold. Only used
 /// pages consume memory.
@@ -96,7 +96,7 @@ pub(crate) struct Shared {
     /// When the owner process last received data from the daemon, in nanoseconds since boot.
     daemon_heard_at: AtomicU64,
     search_budget: SearchBudget,
-    pub(crate) ost_outage: OstOutage,
+    pub(crate) restore_outage: RestoreOutage,
     /// Incremented for each refusal.
     generation: AtomicU64,
     slots: [Slot; SLOTS],

@@ -21,6 +21,7 @@ mod hostile;
 mod lists;
 mod mdt;
 mod mdt_calls;
+mod mover_clients;
 mod observers;
 mod openapi;
 mod ops;

@@ -27,7 +27,7 @@ impl<P: MoverProcess> Worker<'_, P> {
             }
             result => result.inspect_err(|error| self.count_damage(error))?,
         };
-        volatile.finish().or_cannot("sync the restored data")?;
+        volatile.finish().or_cannot("sync the restored data").map_err(volatile_error)?;
         self.check_may_report_success()?;
 
         // Close the file before reporting the success, because Lustre before 2.15 cannot release an open file.
@@ -109,7 +109,7 @@ impl<P: MoverProcess> Worker<'_, P> {
         let volatile = self.create_volatile(released, &metadata)?;
         let copy_passes = 1;
         self.begin_transfer(&metadata, copy_passes);
-        let restored = sources.restore(volatile.data(), &self.attempt.control)?;
+        let restored = sources.restore(volatile.data(), &self.attempt.control).map_err(volatile_error)?;
 
         // A failure to store the new reference is only logged, because the restored data is correct. The next
         // restore can then make fewer checks.
@@ -201,6 +201,18 @@ impl<P: MoverProcess> Worker<'_, P> {
         if matches!(error, Error::Damaged(_)) {
             self.observe(Observation::DamagedCopy);
         }
+    }
+}
+
+/// Makes the loss of the volatile file a temporary error, because its ENOENT would be taken for a missing copy. An MDT
+/// deletes that file when it evicts this client (`mdt_export_cleanup`).
+fn volatile_error(error: Error) -> Error {
+    match error {
+        Error::Lustre { errno: libc::ENOENT, message } => Error::Lustre {
+            errno: libc::ESTALE,
+            message: format!("{message}; the MDT has probably evicted this client"),
+        },
+        error => error,
     }
 }
 

@@ -1,0 +1,131 @@
+//! Faults of a mover's Lustre client that the embedded Lustre cannot cause, because they affect ordinary system calls. A
+//! preloaded library imitates what Lustre 2.15.8 does.
+
+use std::fs;
+use std::path::PathBuf;
+
+use harness::native_mover::{archive, native};
+use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
+
+/// Each call is faulty while the file `$FAULT` exists, and then appends a byte to that file.
+const PRELUDE: &str = r#"
+    #define _GNU_SOURCE
+    #include <errno.h>
+    #include <fcntl.h>
+    #include <stdio.h>
+    #include <stdlib.h>
+    #include <string.h>
+    #include <sys/stat.h>
+    #include <sys/syscall.h>
+    #include <unistd.h>
+    static int count_fault(void)
+    {
+        int fault = getenv("COORDINATOOL_CLIENT_ID") ? open(getenv("FAULT"), O_WRONLY | O_APPEND) : -1;
+        return fault >= 0 && write(fault, "x", 1) == 1 && !close(fault);
+    }
+    "#;
+
+/// An MDT that evicts the client deletes its volatile files.
+const DELETED_VOLATILE_FILE: &str = r#"
+    int fsync(int fd)
+    {
+        char link[32], path[4096] = "";
+        sprintf(link, "/proc/self/fd/%d", fd);
+        if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, ":VOLATILE") && count_fault()) {
+            errno = ENOENT;
+            return -1;
+        }
+        return syscall(SYS_fsync, fd);
+    }
+    "#;
+
+/// The lookup of a FID waits while its MDT is away.
+const BLOCKED_LOOKUP: &str = r#"
+    int fstatat(int directory, const char *name, struct stat *buffer, int flags)
+    {
+        if (!strncmp(name, "0x", 2) && count_fault())
+            while (!access(getenv("FAULT"), F_OK))
+                usleep(10000);
+        return syscall(SYS_newfstatat, directory, name, buffer, flags);
+    }
+    "#;
+
+struct Fault(PathBuf);
+
+impl Fault {
+    fn preload(bed: &mut Testbed, source: &str) -> Self {
+        let file = bed.directory().join("fault");
+        let library = bed.compile_library("fault.so", &format!("{PRELUDE}{source}"));
+        bed.preload(&library, "FAULT", &file);
+        Self(file)
+    }
+
+    fn begin(&self) {
+        fs::write(&self.0, "").unwrap();
+    }
+
+    fn affected_calls(&self) -> u64 {
+        fs::metadata(&self.0).unwrap().len()
+    }
+
+    fn end(&self) {
+        fs::remove_file(&self.0).unwrap();
+    }
+}
+
+fn reader_outlasts_an_eviction(name: &str, mover: impl Fn(&Testbed) -> MoverSettings) {
+    let mut bed = Testbed::start(name);
+    let fault = Fault::preload(&mut bed, DELETED_VOLATILE_FILE);
+    let daemon = Daemon::start(&bed, &Settings::new());
+    let _mover = mover(&bed).start(&bed);
+    let file = FileSet::create(&bed, 0..1);
+    fs::write(file.path(0), "content").unwrap();
+    archive(&file);
+    file.release();
+
+    // The library syncs twice in each attempt.
+    fault.begin();
+    let reader = bed.lustre().read(&file.path(0));
+    bed.wait("the restore is tried again, or has failed", || {
+        fault.affected_calls() >= 3
+            || file.entries().iter().any(|entry| entry.action == "RESTORE" && entry.has_ended())
+    });
+    fault.end();
+
+    assert_eq!(reader.finish_text().unwrap(), "content");
+    daemon.wait_known(0);
+    assert_eq!(bed.api_status()["alerts"], harness::json!([]));
+}
+
+#[test]
+fn the_library_repeats_a_restore_whose_volatile_file_was_deleted() {
+    reader_outlasts_an_eviction("evicted-library", |bed| MoverSettings::new(bed, "mover", 1));
+}
+
+#[test]
+fn the_mover_repeats_a_restore_whose_volatile_file_was_deleted() {
+    reader_outlasts_an_eviction("evicted-mover", |bed| native(bed, "mover"));
+}
+
+#[test]
+fn the_library_receives_requests_while_the_lookup_of_a_file_is_blocked() {
+    let mut bed = Testbed::start("blocked-lookup");
+    let fault = Fault::preload(&mut bed, BLOCKED_LOOKUP);
+    let daemon = Daemon::start(&bed, &Settings::new());
+    let mover = MoverSettings::new(&bed, "mover", 1).argument("--drop-removes");
+    let _mover = mover.variable("COORDINATOOL_BEGIN_TIMEOUT", "50").start(&bed);
+    let waiting = FileSet::create(&bed, 0..1);
+    archive(&waiting);
+
+    // The library looks up the file of a request that the copytool does not begin.
+    fault.begin();
+    waiting.remove(&Request::default());
+    bed.wait("the lookup is blocked", || fault.affected_calls() >= 1);
+    archive(&FileSet::create(&bed, 1..2));
+    assert_eq!(fault.affected_calls(), 1, "blocked threads must not pile up");
+    daemon.wait_known(1);
+
+    fault.end();
+    waiting.wait_ended();
+    daemon.wait_known(0);
+}
