@@ -64,6 +64,8 @@ impl Coordinator {
 
         if self.dispatch.movers.cancel_of(handle).is_some() {
             self.complete_cancelled_running(handle, effects);
+        } else if self.cx.table.at(handle).has(REDELIVERED) {
+            self.repeat_interrupted_restore(handle, done, effects);
         } else {
             self.restore_found_no_copy(handle, peer.mover, done, effects);
         }
@@ -77,6 +79,17 @@ impl Coordinator {
         let is_restore = self.cx.table.at(handle).kind == Kind::Restore;
         let has_its_cookie = self.mdt.taken_cookie(handle).is_none();
         (is_restore && has_its_cookie && NO_COPY.contains(&done.status)).then_some(handle)
+    }
+
+    /// Requeues a restore that the MDT has delivered again while it ran. The MDT has probably restarted, and until it
+    /// sends a restore again, it rejects the mover's calls for it with ENOENT. That shows nothing about the copy.
+    fn repeat_interrupted_restore(&mut self, handle: Handle, done: Done, effects: &mut Effects) {
+        let key = self.cx.table.at(handle).key();
+        tracing::info!(%key, status = done.status, "restore failed, and the MDT has sent it again; repeating it");
+
+        self.dispatch.movers.record_done_and_drop_cancel(&mut self.cx, handle, done.status);
+        self.cx.table.clear_flags(handle, REDELIVERED);
+        self.requeue(handle, effects);
     }
 
     /// Handles a running restore for which `mover` found no copy and has not reported that error to the MDT.
@@ -100,9 +113,6 @@ impl Coordinator {
             // yet.
             self.mdt.record_tried_movers(&mut self.cx, search, effects);
             self.dispatch.redirect(&self.cx, handle, tried);
-            // If the MDT has delivered the request twice, the next attempt handles both deliveries. No extra
-            // run is needed.
-            self.cx.table.clear_flags(handle, REDELIVERED);
             return self.requeue(handle, effects);
         }
 

@@ -83,6 +83,22 @@ fn a_restore_that_the_mdt_has_forgotten_says_nothing_about_its_copy() {
 }
 
 #[test]
+fn a_restore_that_a_restarted_mdt_has_sent_again_is_repeated_before_its_copy_is_lost() {
+    let mut s = site(1);
+    let effects = s.lustre(vec![restore(1, "")]);
+    taker(&mut s, &effects);
+    s.lustre(vec![restore(1, "")]);
+
+    let effects = withhold(&mut s, 1, 1, ENOENT);
+    assert_eq!((completions(&effects), cookies(&effects, 1)), (vec![], vec![1]), "readers keep waiting");
+    assert_eq!(s.core.letter_counts(), (0, 0));
+
+    assert_eq!(completions(&withhold(&mut s, 1, 1, ENOENT)), [(1, ENOENT)]);
+    still_released(&mut s, key(1));
+    assert_eq!(lost_and_unconfirmed(&s), (1, 0));
+}
+
+#[test]
 fn a_mover_that_has_just_reconnected_is_tried_before_a_copy_is_lost() {
     let mut s = site(2);
     let effects = s.lustre(vec![restore(1, "")]);
