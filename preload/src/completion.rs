@@ -48,6 +48,7 @@ pub(crate) unsafe fn end(
         (Ok(Some(released)), Some(volatile)) => restored_wrong_size(attempt, released, volatile),
         _ => false,
     };
+    let mut sync_result = None;
     let mut errval = match errval {
         // A cancel shares its cookie with the cancelled request, so the MDT would treat a successful
         // cancel as that request's success. It would then mark a file as archived that has no copy.
@@ -56,15 +57,18 @@ pub(crate) unsafe fn end(
         0 if attempt.action == abi::HSMA_ARCHIVE && handle.has_lost_archive() => libc::ENODEV,
         0 if attempt.action == abi::HSMA_ARCHIVE => handle.sync_copy(key.fid).err().unwrap_or(0),
         0 if attempt.action == abi::HSMA_RESTORE && handle.has_lost_archive() => libc::ENOENT,
-        0 => volatile.as_ref().map_or(0, sync_restored_data),
+        0 => {
+            sync_result = volatile.as_ref().map(sync_restored_data);
+            sync_result.unwrap_or(0)
+        }
         errval => errval,
     };
 
     // SAFETY: `hcp` comes from the real begin and has not been freed.
-    if let Some(cause) = unsafe { temporary_fault(attempt, hcp, errval) } {
+    if let Some(cause) = unsafe { temporary_fault(attempt, hcp, errval, sync_result) } {
         give_back(attempt, cause);
         // If the restore fails after all, its error must not be taken for a missing copy.
-        if cause == TemporaryFault::VolatileFileDeleted {
+        if cause == TemporaryFault::VolatileFileLost {
             errval = libc::ESTALE;
         }
     }
@@ -156,32 +160,48 @@ fn restored_wrong_size(attempt: &Attempt, released: &File, volatile: &File) -> b
 enum TemporaryFault {
     #[error("the MDT has no OST for a new file")]
     NoOst,
-    #[error("the MDT has deleted the restore's temporary file, probably because it has evicted this client")]
-    VolatileFileDeleted,
+    #[error(
+        "Lustre has lost the restore's temporary file, probably because a server has evicted this client"
+    )]
+    VolatileFileLost,
 }
 
-/// Returns the fault of Lustre that has failed a restore with `errval`, if any. This can block on the MDT.
+/// Returns the fault of Lustre that has failed a restore with `errval`, if any. `sync_result` is `None` if the restored
+/// data has not been synced. This can block on Lustre.
 ///
 /// # Safety
 ///
 /// `hcp` must be the live action handle of `attempt`.
-unsafe fn temporary_fault(attempt: &Attempt, hcp: *const Hcp, errval: c_int) -> Option<TemporaryFault> {
+unsafe fn temporary_fault(
+    attempt: &Attempt,
+    hcp: *const Hcp,
+    errval: c_int,
+    sync_result: Option<c_int>,
+) -> Option<TemporaryFault> {
+    /// An MDT deletes the nameless files of a client that it evicts (`mdt_export_cleanup`). An eviction at an OST
+    /// discards the data that is not written yet.
+    const EVICTION_ERRNOS: [c_int; 3] = [libc::ENOENT, libc::EIO, libc::ESHUTDOWN];
+
+    let errno = errval.saturating_abs();
     if attempt.action != abi::HSMA_RESTORE || attempt.handle.is_unregistered() {
         return None;
     }
-
-    match errval.saturating_abs() {
-        libc::ERANGE => Some(TemporaryFault::NoOst),
-        // These errors can also come from the archive. An eviction closes the client's files at the MDT, which
-        // then deletes those without a name (`mdt_export_cleanup`), and answers their next sync with ENOENT.
-        libc::ENOENT | libc::EBADMSG | libc::EIO | libc::ESHUTDOWN => {
-            // SAFETY: the caller passes a live action.
-            let volatile = unsafe { volatile_file(hcp) }?;
-            let is_deleted = sync_restored_data(&volatile) == libc::ENOENT;
-            if is_deleted { Some(TemporaryFault::VolatileFileDeleted) } else { None }
-        }
-        _ => None,
+    if errno == libc::ERANGE {
+        return Some(TemporaryFault::NoOst);
     }
+    // Lost writes can also make the restored file too short.
+    if !EVICTION_ERRNOS.contains(&errno) && errno != libc::EBADMSG {
+        return None;
+    }
+
+    // The copytool's error can also come from the archive, but that of a sync cannot. Only the first sync after an
+    // eviction reports the lost data.
+    let sync_result = match sync_result {
+        Some(result) => result,
+        // SAFETY: the caller passes a live action.
+        None => sync_restored_data(&unsafe { volatile_file(hcp) }?),
+    };
+    if EVICTION_ERRNOS.contains(&sync_result) { Some(TemporaryFault::VolatileFileLost) } else { None }
 }
 
 /// Stops a restore, so that the daemon dispatches it again while its readers keep waiting. Does nothing if such

@@ -1,7 +1,7 @@
 //! Limits how long the readers of released files wait while Lustre fails the temporary files of their restores.
 //!
 //! A restarted MDT refuses new files with ERANGE until one OST is back (lod_qos.c `lod_qos_prep_create`), which happens in
-//! each failover of a server that has both. An MDT also deletes the temporary files of a client that it evicts. In both
+//! each failover of a server that has both. A client also loses its temporary files when it is evicted. In both
 //! cases, the copytool would fail the user's read.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -25,14 +25,14 @@ const PRELUDE: &str = r#"
     }
     "#;
 
-/// An MDT that evicts the client deletes its volatile files.
-const DELETED_VOLATILE_FILE: &str = r#"
+/// The sync of a volatile file fails with ENOENT after an eviction at the MDT, and with EIO after one at an OST.
+const LOST_VOLATILE_FILE: &str = r#"
     int fsync(int fd)
     {
         char link[32], path[4096] = "";
         sprintf(link, "/proc/self/fd/%d", fd);
         if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, ":VOLATILE") && count_fault()) {
-            errno = ENOENT;
+            errno = SYNC_ERRNO;
             return -1;
         }
         return syscall(SYS_fsync, fd);
@@ -73,9 +73,9 @@ impl Fault {
     }
 }
 
-fn reader_outlasts_an_eviction(name: &str, mover: impl Fn(&Testbed) -> MoverSettings) {
+fn reader_outlasts_an_eviction(name: &str, errno: &str, mover: impl Fn(&Testbed) -> MoverSettings) {
     let mut bed = Testbed::start(name);
-    let fault = Fault::preload(&mut bed, DELETED_VOLATILE_FILE);
+    let fault = Fault::preload(&mut bed, &LOST_VOLATILE_FILE.replace("SYNC_ERRNO", errno));
     let daemon = Daemon::start(&bed, &Settings::new());
     let _mover = mover(&bed).start(&bed);
     let file = FileSet::create(&bed, 0..1);
@@ -83,11 +83,10 @@ fn reader_outlasts_an_eviction(name: &str, mover: impl Fn(&Testbed) -> MoverSett
     archive(&file);
     file.release();
 
-    // The library syncs twice in each attempt.
     fault.begin();
     let reader = bed.lustre().read(&file.path(0));
     bed.wait("the restore is tried again, or has failed", || {
-        fault.affected_calls() >= 3
+        fault.affected_calls() >= 2
             || file.entries().iter().any(|entry| entry.action == "RESTORE" && entry.has_ended())
     });
     fault.end();
@@ -98,13 +97,18 @@ fn reader_outlasts_an_eviction(name: &str, mover: impl Fn(&Testbed) -> MoverSett
 }
 
 #[test]
-fn the_library_repeats_a_restore_whose_volatile_file_was_deleted() {
-    reader_outlasts_an_eviction("evicted-library", |bed| MoverSettings::new(bed, "mover", 1));
+fn the_library_repeats_a_restore_after_an_eviction() {
+    for errno in ["ENOENT", "EIO"] {
+        let name = format!("evicted-library-{errno}");
+        reader_outlasts_an_eviction(&name, errno, |bed| MoverSettings::new(bed, "mover", 1));
+    }
 }
 
 #[test]
-fn the_mover_repeats_a_restore_whose_volatile_file_was_deleted() {
-    reader_outlasts_an_eviction("evicted-mover", |bed| native(bed, "mover"));
+fn the_mover_repeats_a_restore_after_an_eviction() {
+    for errno in ["ENOENT", "EIO"] {
+        reader_outlasts_an_eviction(&format!("evicted-mover-{errno}"), errno, |bed| native(bed, "mover"));
+    }
 }
 
 #[test]
