@@ -2,6 +2,7 @@
 
 use std::ffi::c_int;
 use std::fs::File;
+use std::io;
 use std::os::fd::FromRawFd;
 
 use coordinatool_hsm_protocol::shim::Level;
@@ -73,7 +74,16 @@ pub(crate) unsafe fn end(
         }
     }
 
-    let rc = if let Some(reason) = decide_withholding(attempt, errval) {
+    // The release is checked last, because the lease may have been awaited for long.
+    let mut withholding = decide_withholding(attempt, errval);
+    if withholding.is_none() && errval == 0 {
+        errval = guards::end_restore(attempt, released);
+        if is_eviction(errval) && give_back(attempt, TemporaryFault::Evicted) {
+            withholding = Some(Withhold::Stopped);
+        }
+    }
+
+    let rc = if let Some(reason) = withholding {
         if errval == 0 {
             // SAFETY: `hcp` comes from the real begin and has not been freed.
             unsafe { guards::after_unreported_success(attempt, hcp) };
@@ -83,16 +93,22 @@ pub(crate) unsafe fn end(
         let rc = call_real(0, if errval == 0 { libc::ESTALE } else { errval });
         report_withheld(attempt, reason, errval, rc)
     } else {
-        // This check comes last, because the lease may have been awaited for long.
-        if errval == 0 {
-            errval = guards::end_restore(attempt, released);
-        }
-        let rc = call_real(hp_flags, archive_error::for_mdt(attempt, errval));
+        let mdt_errval = archive_error::for_mdt(attempt, errval);
+        // SAFETY: the pointer refers to this thread's errno.
+        unsafe { *libc::__errno_location() = 0 };
+        let rc = call_real(hp_flags, mdt_errval);
+        let errno = io::Error::last_os_error().raw_os_error().unwrap_or(0);
         // SAFETY: `phcp` is valid, as above. The real end sets it to null when it frees the handle.
         if rc == -libc::EINVAL && unsafe { *phcp } == hcp && !hcp.is_null() {
             // The handle is still alive, so the copytool can call end again.
             attempts::insert(hcp as usize, attempt);
             return rc;
+        }
+
+        // If the real end cannot sync a restore or set its times, it reports that failure to the MDT, but returns 0
+        // (`llapi_hsm_action_end`). Only errno shows it, which other calls may also have set.
+        if is_restored && errval == 0 && rc == 0 && is_lost_file(errno) && !guards::is_restored(attempt) {
+            errval = libc::EIO;
         }
         let status = status_of(attempt.action, errval, rc);
         let unheard = is_unheard(attempt.action, errval, rc) && !is_cancel;
@@ -164,6 +180,28 @@ enum TemporaryFault {
         "Lustre has lost the restore's temporary file, probably because a server has evicted this client"
     )]
     VolatileFileLost,
+    #[error("a call to Lustre has failed, probably because a server has evicted this client")]
+    Evicted,
+}
+
+/// Returns whether a Lustre client fails its calls with this errno after an eviction, until it has reconnected.
+fn is_eviction(errno: c_int) -> bool {
+    [libc::EIO, libc::ESHUTDOWN].contains(&errno)
+}
+
+/// Returns whether a call on a volatile file fails with this errno after an eviction. An MDT deletes the nameless files
+/// of a client that it evicts (`mdt_export_cleanup`), and an eviction at an OST discards the data that is not written yet.
+fn is_lost_file(errno: c_int) -> bool {
+    errno == libc::ENOENT || is_eviction(errno)
+}
+
+/// Handles a restore whose begin has failed in Lustre with `errno`. Returns the result for the copytool.
+pub(crate) fn fail_begin_of_restore(attempt: &Attempt, errno: c_int) -> c_int {
+    if is_eviction(errno) && give_back(attempt, TemporaryFault::Evicted) {
+        report_withheld(attempt, Withhold::Stopped, errno, -libc::ECANCELED)
+    } else {
+        -errno
+    }
 }
 
 /// Returns the fault of Lustre that has failed a restore with `errval`, if any. `sync_result` is `None` if the restored
@@ -178,10 +216,6 @@ unsafe fn temporary_fault(
     errval: c_int,
     sync_result: Option<c_int>,
 ) -> Option<TemporaryFault> {
-    /// An MDT deletes the nameless files of a client that it evicts (`mdt_export_cleanup`). An eviction at an OST
-    /// discards the data that is not written yet.
-    const EVICTION_ERRNOS: [c_int; 3] = [libc::ENOENT, libc::EIO, libc::ESHUTDOWN];
-
     let errno = errval.saturating_abs();
     if attempt.action != abi::HSMA_RESTORE || attempt.handle.is_unregistered() {
         return None;
@@ -190,7 +224,7 @@ unsafe fn temporary_fault(
         return Some(TemporaryFault::NoOst);
     }
     // Lost writes can also make the restored file too short.
-    if !EVICTION_ERRNOS.contains(&errno) && errno != libc::EBADMSG {
+    if !is_lost_file(errno) && errno != libc::EBADMSG {
         return None;
     }
 
@@ -201,15 +235,15 @@ unsafe fn temporary_fault(
         // SAFETY: the caller passes a live action.
         None => sync_restored_data(&unsafe { volatile_file(hcp) }?),
     };
-    if EVICTION_ERRNOS.contains(&sync_result) { Some(TemporaryFault::VolatileFileLost) } else { None }
+    if is_lost_file(sync_result) { Some(TemporaryFault::VolatileFileLost) } else { None }
 }
 
-/// Stops a restore, so that the daemon dispatches it again while its readers keep waiting. Does nothing if such
-/// faults have lasted too long.
-fn give_back(attempt: &Attempt, cause: TemporaryFault) {
+/// Stops a restore, so that the daemon dispatches it again while its readers keep waiting. Does nothing, and returns
+/// false, if such faults have lasted too long.
+fn give_back(attempt: &Attempt, cause: TemporaryFault) -> bool {
     let Attempt { key, handle, generation, .. } = *attempt;
     if !handle.shared.restore_outage.record_fault(clock::now()) {
-        return;
+        return false;
     }
 
     log::line(Level::Warn, &format!("giving {key} back to the coordinator: {cause}"));
@@ -217,6 +251,7 @@ fn give_back(attempt: &Attempt, cause: TemporaryFault) {
     if !handle.shared.is_stopped(&key, generation) {
         handle.shared.refuse(&key);
     }
+    true
 }
 
 /// The reason why a completion is not reported to the MDT.

@@ -148,6 +148,17 @@ pub(crate) fn end_restore(attempt: &Attempt, file: io::Result<Option<File>>) -> 
     result.map_or_else(|error| refuse_restore(attempt, &error), |()| 0)
 }
 
+/// Returns whether the file has certainly been restored since this restore began, or has been deleted.
+pub(crate) fn is_restored(attempt: &Attempt) -> bool {
+    match open(attempt) {
+        Ok(Some(file)) => {
+            matches!(guards::confirm_release(&file, attempt.release), Err(GuardError::AlreadyRestored))
+        }
+        Ok(None) => true,
+        Err(_) => false,
+    }
+}
+
 /// Logs why a restore must not go on, and returns its errno.
 fn refuse_restore(attempt: &Attempt, error: &GuardError) -> c_int {
     log::line(Level::Warn, &format!("not restoring {}: {error}", attempt.key.fid));

@@ -337,7 +337,7 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         if attempt.action == abi::HSMA_RESTORE && !is_error {
             match guards::begin_restore(&attempt) {
                 Ok(release) => attempt.release = release,
-                Err(errno) => return -errno,
+                Err(errno) => return completion::fail_begin_of_restore(&attempt, errno),
             }
         }
 
@@ -356,6 +356,9 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         };
         if is_remove && rc != 0 {
             handle.shared.end_remove(&attempt.key);
+        }
+        if attempt.action == abi::HSMA_RESTORE && !is_error && rc < 0 {
+            return completion::fail_begin_of_restore(&attempt, -rc);
         }
         if rc == 0 {
             // SAFETY: the real begin succeeded, so it has stored an action handle in `*phcp`.

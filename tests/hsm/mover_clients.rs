@@ -25,17 +25,34 @@ const PRELUDE: &str = r#"
     }
     "#;
 
-/// The sync of a volatile file fails with ENOENT after an eviction at the MDT, and with EIO after one at an OST.
+/// The sync of a volatile file fails with ENOENT after an eviction at the MDT, and with EIO after one at an OST. This
+/// skips the first `SKIPPED` syncs.
 const LOST_VOLATILE_FILE: &str = r#"
     int fsync(int fd)
     {
+        static int syncs;
         char link[32], path[4096] = "";
         sprintf(link, "/proc/self/fd/%d", fd);
-        if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, ":VOLATILE") && count_fault()) {
+        if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, ":VOLATILE") && count_fault()
+            && syncs++ >= SKIPPED) {
             errno = SYNC_ERRNO;
             return -1;
         }
         return syscall(SYS_fsync, fd);
+    }
+    "#;
+
+/// An evicted client fails its calls until it has reconnected. This skips the first `SKIPPED` opens of a FID.
+const FAILED_OPEN: &str = r#"
+    int openat(int directory, const char *name, int flags, ...)
+    {
+        static int opens;
+        int is_faulty = !strncmp(name, "0x", 2) && !(flags & O_CREAT) && count_fault();
+        if (is_faulty && opens++ >= SKIPPED) {
+            errno = ESHUTDOWN;
+            return -1;
+        }
+        return syscall(SYS_openat, directory, name, flags, 0600);
     }
     "#;
 
@@ -73,22 +90,36 @@ impl Fault {
     }
 }
 
-fn reader_outlasts_an_eviction(name: &str, errno: &str, mover: impl Fn(&Testbed) -> MoverSettings) {
-    let mut bed = Testbed::start(name);
-    let fault = Fault::preload(&mut bed, &LOST_VOLATILE_FILE.replace("SYNC_ERRNO", errno));
-    let daemon = Daemon::start(&bed, &Settings::new());
-    let _mover = mover(&bed).start(&bed);
-    let file = FileSet::create(&bed, 0..1);
+fn failed_sync(errno: &str, skipped: u32) -> String {
+    format!("#define SYNC_ERRNO {errno}\n#define SKIPPED {skipped}\n{LOST_VOLATILE_FILE}")
+}
+
+fn failed_open(skipped: u32) -> String {
+    format!("#define SKIPPED {skipped}\n{FAILED_OPEN}")
+}
+
+fn released_file(bed: &Testbed) -> FileSet<'_> {
+    let file = FileSet::create(bed, 0..1);
     fs::write(file.path(0), "content").unwrap();
     archive(&file);
     file.release();
+    file
+}
+
+fn reader_outlasts_an_eviction(name: &str, fault: &str, mover: impl Fn(&Testbed) -> MoverSettings) {
+    let mut bed = Testbed::start(name);
+    let fault = Fault::preload(&mut bed, fault);
+    let daemon = Daemon::start(&bed, &Settings::new());
+    let _mover = mover(&bed).start(&bed);
+    let file = released_file(&bed);
 
     fault.begin();
     let reader = bed.lustre().read(&file.path(0));
-    bed.wait("the restore is tried again, or has failed", || {
-        fault.affected_calls() >= 2
+    bed.wait("the restore is tried again, or has ended", || {
+        fault.affected_calls() >= 3
             || file.entries().iter().any(|entry| entry.action == "RESTORE" && entry.has_ended())
     });
+    assert!(reader.is_blocked());
     fault.end();
 
     assert_eq!(reader.finish_text().unwrap(), "content");
@@ -98,17 +129,39 @@ fn reader_outlasts_an_eviction(name: &str, errno: &str, mover: impl Fn(&Testbed)
 
 #[test]
 fn the_library_repeats_a_restore_after_an_eviction() {
-    for errno in ["ENOENT", "EIO"] {
-        let name = format!("evicted-library-{errno}");
-        reader_outlasts_an_eviction(&name, errno, |bed| MoverSettings::new(bed, "mover", 1));
+    for (name, fault) in [
+        ("at-mdt", failed_sync("ENOENT", 0)),
+        ("at-ost", failed_sync("EIO", 0)),
+        ("before-begin", failed_open(0)),
+        ("before-end", failed_open(1)),
+    ] {
+        reader_outlasts_an_eviction(&format!("evicted-{name}"), &fault, |bed| {
+            MoverSettings::new(bed, "mover", 1)
+        });
     }
 }
 
 #[test]
 fn the_mover_repeats_a_restore_after_an_eviction() {
     for errno in ["ENOENT", "EIO"] {
-        reader_outlasts_an_eviction(&format!("evicted-mover-{errno}"), errno, |bed| native(bed, "mover"));
+        let fault = failed_sync(errno, 0);
+        reader_outlasts_an_eviction(&format!("evicted-mover-{errno}"), &fault, |bed| native(bed, "mover"));
     }
+}
+
+/// The first sync is the library's, and the second is that of liblustreapi.
+#[test]
+fn a_restore_that_liblustreapi_has_failed_is_not_reported_as_a_success() {
+    let mut bed = Testbed::start("evicted-in-end");
+    let fault = Fault::preload(&mut bed, &failed_sync("EIO", 1));
+    let daemon = Daemon::start(&bed, &Settings::new());
+    let _mover = MoverSettings::new(&bed, "mover", 1).start(&bed);
+    let file = released_file(&bed);
+
+    fault.begin();
+    assert!(bed.lustre().read(&file.path(0)).finish_text().is_err());
+    daemon.wait_known(0);
+    assert_eq!(bed.api_status()["dead_letters"], 1);
 }
 
 #[test]

@@ -14,9 +14,9 @@ const RETRY_PERIOD: Duration = Duration::from_secs(30);
 const CONFIRMATION_PERIOD: Duration = Duration::from_secs(3);
 /// A restarted MDT refuses new files with this error until one OST is back (lod_qos.c `lod_qos_prep_create`).
 pub(super) const NO_ACTIVE_OST: i32 = libc::ERANGE;
-/// A Lustre client fails calls with the first four when a server has evicted it, until it has reconnected.
-const TEMPORARY_LUSTRE_ERRNOS: [i32; 5] =
-    [libc::EIO, libc::ESHUTDOWN, libc::ESTALE, libc::ETIMEDOUT, NO_ACTIVE_OST];
+/// A Lustre client fails calls with the first five when a server has evicted it, until it has reconnected.
+const TEMPORARY_LUSTRE_ERRNOS: [i32; 6] =
+    [libc::EIO, libc::ENODEV, libc::ESHUTDOWN, libc::ESTALE, libc::ETIMEDOUT, NO_ACTIVE_OST];
 
 /// How many of a request's destinations are available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,7 +104,8 @@ mod tests {
         let evicted = &Error::Lustre { errno: libc::ESHUTDOWN, message: String::new() };
         let denied = &Error::Other { errno: libc::EACCES, message: String::new() };
         let no_ost = &Error::Lustre { errno: libc::ERANGE, message: String::new() };
-        for error in [unavailable, evicted, denied, no_ost] {
+        let inactive_mdt = &Error::Lustre { errno: libc::ENODEV, message: String::new() };
+        for error in [unavailable, evicted, denied, no_ost, inactive_mdt] {
             assert_eq!(
                 outcome(Action::Restore, error, AvailableDestinations::All),
                 (11, NextStep::ReturnToCoordinator)
