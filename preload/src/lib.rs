@@ -6,7 +6,7 @@
 //! its request. Calls from programs that never register, and calls with handles of other libraries, pass
 //! through unchanged.
 //!
-//! The library has no thread of its own, apart from the lookups of [`probe`]. The thread that calls recv
+//! The library has no thread of its own, apart from the lookups in `probe.rs`. The thread that calls recv
 //! (`llapi_hsm_copytool_recv`) drives the connection. Begin, progress and end also drive it, so that lease renewals
 //! and completions do not have to wait for a single-threaded copytool to call recv again.
 

@@ -9,11 +9,11 @@ use harness::{Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Si
 use lustreapi_sys::abi::HS_RELEASED;
 
 /// A slow `coordinatool-mover` needs eight seconds for this.
-const OLD_CONTENT: [u8; 8192] = [b'o'; 8192];
+pub(crate) const OLD_CONTENT: [u8; 8192] = [b'o'; 8192];
 const NEW_CONTENT: [u8; 8192] = [b'n'; 8192];
 
 /// Needs a daemon and a mover.
-fn released_file(bed: &Testbed) -> FileSet<'_> {
+pub(crate) fn released_file(bed: &Testbed) -> FileSet<'_> {
     let file = FileSet::create(bed, 0..1);
     fs::write(file.path(0), OLD_CONTENT).unwrap();
     archive(&file);

@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use harness::native_mover::{archive, native};
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
 
+use crate::cancelled_restores::{OLD_CONTENT, released_file};
+
 /// Each call is faulty while the file `$FAULT` exists, and then appends a byte to that file.
 const PRELUDE: &str = r#"
     #define _GNU_SOURCE
@@ -98,14 +100,6 @@ fn failed_open(skipped: u32) -> String {
     format!("#define SKIPPED {skipped}\n{FAILED_OPEN}")
 }
 
-fn released_file(bed: &Testbed) -> FileSet<'_> {
-    let file = FileSet::create(bed, 0..1);
-    fs::write(file.path(0), "content").unwrap();
-    archive(&file);
-    file.release();
-    file
-}
-
 fn reader_outlasts_an_eviction(name: &str, fault: &str, mover: impl Fn(&Testbed) -> MoverSettings) {
     let mut bed = Testbed::start(name);
     let fault = Fault::preload(&mut bed, fault);
@@ -122,7 +116,7 @@ fn reader_outlasts_an_eviction(name: &str, fault: &str, mover: impl Fn(&Testbed)
     assert!(reader.is_blocked());
     fault.end();
 
-    assert_eq!(reader.finish_text().unwrap(), "content");
+    assert_eq!(reader.finish().unwrap(), OLD_CONTENT);
     daemon.wait_known(0);
     assert_eq!(bed.api_status()["alerts"], harness::json!([]));
 }

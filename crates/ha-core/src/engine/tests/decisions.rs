@@ -24,6 +24,12 @@ fn with_parent() -> Config {
     config(&format!("{{name: base, kind: test/Service, dependents: [tank]}}, {TANK}"), &["base"])
 }
 
+/// Returns a configuration with a single target.
+fn target(name: &str, device: &str) -> Config {
+    let parameters = format!("{{target: {device}, mountpoint: /mnt/{name}}}");
+    config(&format!("{{name: {name}, kind: lustre/Lustre, parameters: {parameters}}}"), &[name])
+}
+
 fn maintenance(target: &str, time: Duration) -> Command {
     Command::Maintenance { target: Some(target.to_owned()), time }
 }
@@ -198,10 +204,6 @@ fn the_maintenance_of_a_removed_host_can_be_ended() {
 
 #[test]
 fn a_maintenance_covers_the_new_targets_if_its_own_loses_all_its_names() {
-    let target = |name: &str, device: &str| {
-        let parameters = format!("{{target: {device}, mountpoint: /mnt/{name}}}");
-        config(&format!("{{name: {name}, kind: lustre/Lustre, parameters: {parameters}}}"), &[name])
-    };
     let stop = || Command::Stop { target: "t".into() };
     for (commands, is_covered) in [
         (vec![maintenance("t", 60 * MINUTE)], true),
@@ -233,10 +235,6 @@ fn a_maintenance_covers_the_new_targets_if_its_own_loses_all_its_names() {
 /// The manager cannot tell whether the new target is the removed one, so the decision must cover both.
 #[test]
 fn a_decision_outlasts_a_reload_that_replaces_its_target_and_is_undone() {
-    let target = |name: &str, device: &str| {
-        let parameters = format!("{{target: {device}, mountpoint: /mnt/{name}}}");
-        config(&format!("{{name: {name}, kind: lustre/Lustre, parameters: {parameters}}}"), &[name])
-    };
     let decisions = [
         (Command::Unmanage { group: "t".into() }, Command::Manage { group: "other".into() }),
         (maintenance("t", 600 * MINUTE), maintenance("other", Duration::ZERO)),
