@@ -9,7 +9,7 @@ use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::guards::{
     self, GuardError, HsmFile, MIN_COOKIE_REUSE_TIME, Protection, Release,
 };
-use coordinatool_mover_link::mirrors::LL_IOC_SET_LEASE;
+use coordinatool_mover_link::hsm_file::{LeaseRequest, set_lease};
 use lustreapi_sys::abi;
 
 use crate::attempts::Attempt;
@@ -59,8 +59,12 @@ fn open_and_prevent_release(attempt: &Attempt) -> Result<Option<File>, GuardErro
         result => result?,
     }
 
+    // Another mover can archive the file again and so clear the flag `lost`, and a frozen copytool could still remove
+    // that new copy. Since Lustre 2.15, an open file can be released (LU-13668). But a release needs a lease, and the
+    // MDT grants no second one until the first is closed, even if it is broken (`mdt_object_open_lock`).
+    //
     // This fails with EBUSY if an earlier attempt still has the lease. The flag `lost` protects this attempt.
-    if let Err(error) = take_lease(&file) {
+    if let Err(error) = set_lease(&file, LeaseRequest::Read) {
         log::line(Level::Debug, &format!("no lease on {} during its remove: {error}", attempt.key.fid));
     }
     Ok(Some(file))
@@ -72,20 +76,6 @@ pub(crate) fn open(attempt: &Attempt) -> io::Result<Option<File>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
-}
-
-/// Keeps the file from being released while `file` is open, even after another mover has archived it again and so
-/// has cleared the flag `lost`. A frozen copytool could still remove that new copy.
-///
-/// Since Lustre 2.15, an open file can be released (LU-13668). But a release needs a lease, and the MDT grants no
-/// second one until the first is closed, even if it is broken (`mdt_object_open_lock`).
-fn take_lease(file: &File) -> io::Result<()> {
-    const LL_LEASE_RDLCK: u32 = 1;
-
-    let mut lease = [LL_LEASE_RDLCK, 0, 0];
-    // SAFETY: the argument of this request is a struct ll_ioc_lease: the mode, the flags and a count of ids.
-    let rc = unsafe { libc::ioctl(file.as_raw_fd(), LL_IOC_SET_LEASE, &mut lease) };
-    if rc < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// Leaves it to the real `llapi_hsm_action_end` to close `file`, as the action's `source_fd`. The liblustreapi of

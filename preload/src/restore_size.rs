@@ -11,8 +11,8 @@
 //! cache while Lustre regards it as released.
 
 use std::fs::File;
-use std::os::fd::AsRawFd;
 
+use coordinatool_mover_link::hsm_file::read_xattr;
 use lustreapi_sys::xattr::{SOM_BYTES, strict_size};
 
 /// Has a directory for each Lustre mount (lproc_llite.c `lprocfs_llite_obd_vars`).
@@ -52,11 +52,7 @@ fn lists_writable_cache(listing: &str) -> bool {
 
 fn size_at_release(file: &File) -> Option<u64> {
     let mut som = [0u8; SOM_BYTES];
-    // SAFETY: the name is NUL-terminated, and the buffer has the given length.
-    let len = unsafe {
-        libc::fgetxattr(file.as_raw_fd(), c"trusted.som".as_ptr(), som.as_mut_ptr().cast(), som.len())
-    };
-    strict_size(som.get(..usize::try_from(len).ok()?)?)
+    strict_size(read_xattr(file, c"trusted.som", &mut som).ok()??)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
-//! The ioctls behind [`HsmFile`]. The preload library cannot use the crate `coordinatool-lustre`, which would
-//! bring threads and a logger into the copytool.
+//! The ioctls and xattrs of a Lustre file that movers use. The preload library cannot use the crate
+//! `coordinatool-lustre`, which would bring threads and a logger into the copytool.
 
+use std::ffi::CStr;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -9,6 +10,23 @@ use lustreapi_sys::abi::{self, hsm_current_action, hsm_state_set, hsm_user_state
 use lustreapi_sys::{ioctl, xattr};
 
 use crate::guards::{HsmFile, LoggedRequest};
+
+/// `_IOWR('f', 243, struct ll_ioc_lease)`.
+const LL_IOC_SET_LEASE: libc::Ioctl = 0xc00c_66f3;
+const LL_LEASE_RDLCK: u32 = 1;
+const LL_LEASE_WRLCK: u32 = 2;
+const LL_LEASE_UNLCK: u32 = 4;
+const LL_LEASE_RESYNC: u32 = 1;
+const LL_LEASE_RESYNC_DONE: u32 = 2;
+
+#[derive(Debug, Clone, Copy)]
+pub enum LeaseRequest {
+    /// Takes a read lease, which lasts until the file is closed.
+    Read,
+    BeginResync,
+    /// Ends a resync of no component.
+    EndResync,
+}
 
 impl HsmFile for File {
     fn flags(&self) -> io::Result<u32> {
@@ -28,20 +46,8 @@ impl HsmFile for File {
 
     fn archived_version(&self) -> io::Result<u64> {
         let mut value = [0u8; xattr::HSM_BYTES];
-        // SAFETY: the name is NUL-terminated, and the buffer has the given length.
-        let length = unsafe {
-            libc::fgetxattr(self.as_raw_fd(), c"trusted.hsm".as_ptr(), value.as_mut_ptr().cast(), value.len())
-        };
-        if let Ok(length) = usize::try_from(length) {
-            let archived = value.get(..length).and_then(xattr::archived_version);
-            return Ok(archived.map_or(0, |archived| archived.version));
-        }
-
-        let error = io::Error::last_os_error();
-        match error.raw_os_error() {
-            Some(libc::ENODATA | libc::EOPNOTSUPP) => Ok(0),
-            _ => Err(error),
-        }
+        let archived = read_xattr(self, c"trusted.hsm", &mut value)?.and_then(xattr::archived_version);
+        Ok(archived.map_or(0, |archived| archived.version))
     }
 
     fn first_request(&self) -> io::Result<LoggedRequest> {
@@ -55,6 +61,35 @@ impl HsmFile for File {
             _ => LoggedRequest::None,
         })
     }
+}
+
+/// Returns `None` if the file has no such xattr.
+pub fn read_xattr<'a>(file: &File, name: &CStr, buffer: &'a mut [u8]) -> io::Result<Option<&'a [u8]>> {
+    // SAFETY: the name is NUL-terminated, and the buffer has the given length.
+    let length =
+        unsafe { libc::fgetxattr(file.as_raw_fd(), name.as_ptr(), buffer.as_mut_ptr().cast(), buffer.len()) };
+    if let Ok(length) = usize::try_from(length) {
+        return Ok(buffer.get(..length));
+    }
+
+    let error = io::Error::last_os_error();
+    match error.raw_os_error() {
+        Some(libc::ENODATA | libc::EOPNOTSUPP) => Ok(None),
+        _ => Err(error),
+    }
+}
+
+pub fn set_lease(file: &File, request: LeaseRequest) -> io::Result<()> {
+    let (mode, flags) = match request {
+        LeaseRequest::Read => (LL_LEASE_RDLCK, 0),
+        LeaseRequest::BeginResync => (LL_LEASE_WRLCK, LL_LEASE_RESYNC),
+        LeaseRequest::EndResync => (LL_LEASE_UNLCK, LL_LEASE_RESYNC_DONE),
+    };
+
+    let mut lease = [mode, flags, 0, 0, 0, 0];
+    // SAFETY: the argument of this request is at most a struct ll_ioc_lease_id, which has 24 bytes: the mode, the flags,
+    // a count of ids, a mirror id and padding.
+    check(unsafe { libc::ioctl(file.as_raw_fd(), LL_IOC_SET_LEASE, &mut lease) })
 }
 
 fn change_flags(file: &File, hss_valid: u32, set: u32, clear: u32) -> io::Result<()> {

@@ -14,8 +14,7 @@ mod connection;
 mod error;
 pub mod guards;
 #[allow(unsafe_code, reason = "Lustre's ioctls")]
-mod hsm_file;
-#[allow(unsafe_code, reason = "Lustre's ioctls")]
+pub mod hsm_file;
 pub mod mirrors;
 mod mounts;
 #[allow(unsafe_code, reason = "a copytool can close our sockets, so they cannot be owned descriptors")]

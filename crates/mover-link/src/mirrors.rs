@@ -9,9 +9,10 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 
 use lustreapi_sys::abi::LOV_MAGIC_COMP_V1;
+
+use crate::hsm_file::{LeaseRequest, read_xattr, set_lease};
 
 /// The largest value of an xattr on Linux.
 const MAX_LAYOUT_BYTES: usize = 64 << 10;
@@ -19,13 +20,6 @@ const MAX_LAYOUT_BYTES: usize = 64 << 10;
 const LCM_FLAGS: usize = 12;
 const LCM_FL_FLR_MASK: u16 = 3;
 const LCM_FL_WRITE_PENDING: u16 = 2;
-
-/// `_IOWR('f', 243, struct ll_ioc_lease)`.
-pub const LL_IOC_SET_LEASE: libc::Ioctl = 0xc00c_66f3;
-const LL_LEASE_WRLCK: u32 = 2;
-const LL_LEASE_UNLCK: u32 = 4;
-const LL_LEASE_RESYNC: u32 = 1;
-const LL_LEASE_RESYNC_DONE: u32 = 2;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -35,46 +29,20 @@ pub struct MirrorError(#[from] io::Error);
 
 /// Call this when the volatile file of a restore has all its data. It sends no request unless that file is mirrored.
 pub fn keep_writable(volatile: &File) -> Result<(), MirrorError> {
-    if !is_write_pending(&read_layout(volatile)?) {
+    let mut layout = vec![0; MAX_LAYOUT_BYTES];
+    if !read_xattr(volatile, c"lustre.lov", &mut layout)?.is_some_and(is_write_pending) {
         return Ok(());
     }
 
     // This is a resync of no component. It must end, because a later resync would continue it with the old version.
-    set_lease(volatile, LL_LEASE_WRLCK, LL_LEASE_RESYNC)?;
-    Ok(set_lease(volatile, LL_LEASE_UNLCK, LL_LEASE_RESYNC_DONE)?)
-}
-
-/// The result is empty if the file has no layout.
-fn read_layout(file: &File) -> io::Result<Vec<u8>> {
-    let mut layout = vec![0; MAX_LAYOUT_BYTES];
-    // SAFETY: the name is NUL-terminated, and the buffer has the given length.
-    let length = unsafe {
-        libc::fgetxattr(file.as_raw_fd(), c"lustre.lov".as_ptr(), layout.as_mut_ptr().cast(), layout.len())
-    };
-    if let Ok(length) = usize::try_from(length) {
-        layout.truncate(length);
-        return Ok(layout);
-    }
-
-    let error = io::Error::last_os_error();
-    match error.raw_os_error() {
-        Some(libc::ENODATA | libc::EOPNOTSUPP) => Ok(Vec::new()),
-        _ => Err(error),
-    }
+    set_lease(volatile, LeaseRequest::BeginResync)?;
+    Ok(set_lease(volatile, LeaseRequest::EndResync)?)
 }
 
 fn is_write_pending(layout: &[u8]) -> bool {
     let flags = layout.get(LCM_FLAGS..).and_then(<[u8]>::first_chunk).map(|flags| u16::from_ne_bytes(*flags));
     layout.starts_with(&LOV_MAGIC_COMP_V1.to_ne_bytes())
         && flags.is_some_and(|flags| flags & LCM_FL_FLR_MASK == LCM_FL_WRITE_PENDING)
-}
-
-fn set_lease(file: &File, mode: u32, flags: u32) -> io::Result<()> {
-    let mut lease = [mode, flags, 0, 0, 0, 0];
-    // SAFETY: the argument of this request is at most a struct ll_ioc_lease_id, which has 24 bytes: the mode, the flags,
-    // a count of ids, a mirror id and padding.
-    let rc = unsafe { libc::ioctl(file.as_raw_fd(), LL_IOC_SET_LEASE, &mut lease) };
-    if rc < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 #[cfg(test)]
