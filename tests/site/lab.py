@@ -41,7 +41,7 @@ MIN_INOTIFY_INSTANCES = 1024
 
 
 class Lab:
-    """Runs as process 1 of the lab's namespaces."""
+    """Runs inside the lab's namespaces."""
 
     def __init__(self, directory: Path, image: Path, archive_bytes: int | None) -> None:
         # The hosts' disks are in /run. An overlay needs a file system that is no overlay itself.
@@ -202,7 +202,9 @@ def running(
     inside = [sys.executable, "-B", __file__, directory, "--build", build, "--inside"]
     if archive_bytes:
         inside.append(f"--archive-bytes={archive_bytes}")
-    command = ["setpriv", "--pdeathsig", "KILL", *in_cgroup, *isolate, *inside]
+    # Process 1 must reap what a killed `on` leaves behind, or that host can never power off. A waiting shell does.
+    init = ["bash", "-c", '"$@"; exit', "init"]
+    command = ["setpriv", "--pdeathsig", "KILL", *in_cgroup, *isolate, *init, *inside]
     process = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
     try:
         write_commands(directory, process.pid)
