@@ -234,14 +234,22 @@ impl View<'_> {
 
     fn plan_manage(&self, group: GroupId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
-        let inherited_maintenance = self.inherited_maintenance(self.group(&group)?);
+        let configured = self.group(&group)?;
+        let inherited_maintenance = self.inherited_maintenance(configured);
 
         // The group may have been changed manually, so the manager probes it before it acts.
         let flags = GroupFlags { unmanaged: false, ..self.group_flags(&group) };
-        let mut consequences = vec![format!(
-            "{group} will be probed on all its hosts; if it is running, it stays where it is; otherwise \
-             it will be started on its home host"
-        )];
+        let mut consequences = vec![format!("{group} will be probed on all its hosts")];
+        if !self.is_stopped_by_operator(configured) {
+            consequences.push(format!(
+                "if {group} is running, it stays where it is; otherwise it will be started on its home host"
+            ));
+        }
+        for member in configured.members.iter().filter(|member| self.has_own_stop(member)) {
+            consequences.push(format!(
+                "{member} will be stopped if it is running, because an operator has stopped it"
+            ));
+        }
         if flags.maintenance_until.or(inherited_maintenance).or(self.state.maintenance_until).is_some() {
             consequences.push(format!("{group} will not be started before its maintenance has ended"));
         }

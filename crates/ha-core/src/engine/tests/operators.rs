@@ -125,6 +125,21 @@ fn a_fencing_promises_no_failover_for_a_group_that_an_operator_is_stopping() {
 }
 
 #[test]
+fn the_preview_of_manage_announces_a_stop_that_is_still_in_force() {
+    for (stopped, keeps_group) in [("pool0", false), ("ost0", true)] {
+        let mut harness = Harness::at_home(pair());
+        harness.submit(stop(stopped)).unwrap();
+        done(&mut harness);
+        harness.submit(Command::Unmanage { group: "pool0".into() }).unwrap();
+
+        let manage = Command::Manage { group: "pool0".into() };
+        let preview = harness.submit_with(manage, true).unwrap().consequences.join("\n");
+        assert!(preview.contains(&format!("{stopped} will be stopped if it is running")), "{preview}");
+        assert_eq!(preview.contains("it stays where it is"), keeps_group, "{preview}");
+    }
+}
+
+#[test]
 fn previews_and_progress_describe_the_command() {
     let mut harness = Harness::at_home(pair());
     for (command, expected) in [
