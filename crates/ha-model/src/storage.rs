@@ -60,6 +60,11 @@ pub fn is_target(spec: &ResourceSpec) -> bool {
     (mounts || spec.kind.to_ascii_lowercase().ends_with("/lustre")) && !is_remote(spec)
 }
 
+/// Returns whether a resource mounts a Lustre target or imports a ZFS pool.
+pub fn is_target_or_pool(spec: &ResourceSpec) -> bool {
+    is_target(spec) || pool(spec).is_some()
+}
+
 /// Returns whether resources of this kind share their device with other resources.
 pub(super) fn is_used_jointly(kind: &str) -> bool {
     SHARED_DEVICE_KINDS.contains(&kind)

@@ -11,7 +11,7 @@ use coordinatool_ha_model::jobs::plan::starts_with_site;
 use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_ha_model::state::record::GroupFlags;
 use coordinatool_ha_model::state::{JobRecord, Record};
-use coordinatool_ha_model::storage::{self, StorageName};
+use coordinatool_ha_model::storage::{self, StorageName, is_target_or_pool};
 
 use super::machine::Engine;
 use super::view::marks::Mark;
@@ -24,10 +24,6 @@ struct FormerResource {
     /// `stopped` is also set if only this resource or an ancestor is stopped.
     flags: GroupFlags,
     starts_with_site: bool,
-}
-
-pub(super) fn is_target_or_pool(spec: &ResourceSpec) -> bool {
-    storage::is_target(spec) || storage::pool(spec).is_some()
 }
 
 impl Engine {

@@ -16,11 +16,10 @@ use coordinatool_ha_model::jobs::job::{Job, JobGoal};
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::state::Record;
-use coordinatool_ha_model::storage::StorageName;
+use coordinatool_ha_model::storage::{StorageName, is_target_or_pool};
 
 use super::machine::Engine;
 use super::parts::resources::DefinitionId;
-use super::renames::is_target_or_pool;
 use super::view::View;
 use super::view::marks::Mark;
 

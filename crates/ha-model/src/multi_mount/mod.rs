@@ -47,7 +47,7 @@ impl Disk {
 
     /// Like [`Self::of`], but only for Lustre targets and pools, which are expected to be protected.
     pub fn of_target(spec: &ResourceSpec) -> Option<Self> {
-        if storage::is_target(spec) || storage::pool(spec).is_some() { Self::of(spec) } else { None }
+        if storage::is_target_or_pool(spec) { Self::of(spec) } else { None }
     }
 }
 
