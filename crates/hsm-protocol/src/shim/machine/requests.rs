@@ -68,6 +68,15 @@ impl Shim {
             if work.items.is_empty() {
                 continue;
             }
+
+            // Any user can request an extent, and `lhsmtool_posix` copies only that part. But the MDT then treats the
+            // whole file as archived or restored (`hsm_cdt_request_completed`).
+            for item in &mut work.items {
+                if matches!(item.action, Action::Archive | Action::Restore) {
+                    (item.extent_offset, item.extent_length) = (0, u64::MAX);
+                }
+            }
+
             let requests = work.items.iter().filter(|item| item.action != Action::Cancel);
             self.in_flight.mark_read(now, self.config.begin_timeout, requests.map(ActionItem::key));
             self.is_work_wanted = false;

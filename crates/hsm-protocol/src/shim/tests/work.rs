@@ -50,6 +50,25 @@ fn item_lengths_are_padded_unless_configured_as_exact() {
 }
 
 #[test]
+fn a_copytool_gets_the_whole_file_for_a_request_with_an_extent() {
+    for (action, requested, delivered) in [
+        (Action::Archive, (0, 4096), (0, u64::MAX)),
+        (Action::Archive, (0, 0), (0, u64::MAX)),
+        (Action::Archive, (4096, u64::MAX), (0, u64::MAX)),
+        (Action::Restore, (0, 4096), (0, u64::MAX)),
+        (Action::Remove, (0, 4096), (0, 4096)),
+    ] {
+        let mut fixture = Fixture::ready(ShimConfig::default(), Duration::ZERO);
+        let (extent_offset, extent_length) = requested;
+        fixture.dispatch(vec![ActionItem { extent_offset, extent_length, ..item(action, 1) }]);
+
+        let bytes = fixture.shim.take_list(fixture.now).unwrap();
+        let item = &ActionList::parse(&bytes).unwrap().items[0];
+        assert_eq!((item.extent_offset, item.extent_length), delivered, "{action} of {requested:?}");
+    }
+}
+
+#[test]
 fn a_running_request_is_not_delivered_twice() {
     let mut fixture = Fixture::running(&[1]);
     fixture.dispatch(vec![item(Action::Archive, 1), item(Action::Archive, 2)]);
