@@ -40,9 +40,10 @@ pub(crate) unsafe fn end(
     let hcp = unsafe { *phcp };
     let _call = handle.enter();
 
-    let is_restored = attempt.action == abi::HSMA_RESTORE && errval == 0 && !handle.is_unregistered();
+    let is_success = errval == 0 && !handle.is_unregistered();
+    let is_restored = is_success && attempt.action == abi::HSMA_RESTORE;
     // SAFETY: `hcp` comes from the real begin and has not been freed.
-    let volatile = if is_restored { unsafe { volatile_file(hcp) } } else { None };
+    let volatile = if is_restored { unsafe { data_file(hcp) } } else { None };
     let released = if is_restored { guards::open(attempt) } else { Ok(None) };
     let has_wrong_size = match (&released, &volatile) {
         (Ok(Some(released)), Some(volatile)) => restored_wrong_size(attempt, released, volatile),
@@ -54,6 +55,10 @@ pub(crate) unsafe fn end(
         0 => check_success(attempt),
         errval => errval,
     };
+    if is_success && errval == 0 && attempt.action == abi::HSMA_ARCHIVE {
+        // SAFETY: `hcp` comes from the real begin and has not been freed.
+        errval = guards::end_archive(attempt, unsafe { data_file(hcp) });
+    }
     let sync_result = if errval == 0 { volatile.as_ref().map(sync_restored_data) } else { None };
     errval = sync_result.unwrap_or(errval);
     if let (Some(volatile), 0) = (&volatile, errval)
@@ -156,12 +161,12 @@ fn end_remove(attempt: &Attempt, errval: c_int) {
     handle.shared.end_remove(key);
 }
 
-/// Returns the file that has received the data of a restore.
+/// Returns the file that an archive has read, or the volatile file that a restore has written.
 ///
 /// # Safety
 ///
-/// `hcp` must be a live restore action from the real begin.
-unsafe fn volatile_file(hcp: *const Hcp) -> Option<File> {
+/// `hcp` must be a live action from the real begin.
+unsafe fn data_file(hcp: *const Hcp) -> Option<File> {
     // SAFETY: the caller passes a live action.
     let fd = unsafe { real::action_fd()?(hcp) };
     // SAFETY: liblustreapi returns a duplicate, which its caller has to close.
@@ -245,7 +250,7 @@ unsafe fn temporary_fault(
     let sync_result = match sync_result {
         Some(result) => result,
         // SAFETY: the caller passes a live action.
-        None => sync_restored_data(&unsafe { volatile_file(hcp) }?),
+        None => sync_restored_data(&unsafe { data_file(hcp) }?),
     };
     if is_lost_file(sync_result) { Some(TemporaryFault::VolatileFileLost) } else { None }
 }

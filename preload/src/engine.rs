@@ -159,10 +159,15 @@ impl Engine {
     /// Returns the next action list and its length. The pointer is valid until the next call.
     pub(crate) fn next_list(&mut self, handle: &Handle) -> Option<(*mut hsm_action_list, usize)> {
         let bytes = self.shim.take_list(clock::now())?;
-        let items = ActionList::parse(&bytes).into_iter().flat_map(|list| list.items);
-        items
-            .filter(|item| item.action == abi::HSMA_CANCEL)
-            .for_each(|item| handle.shared.note_cancel(item.cookie));
+        if let Ok(list) = ActionList::parse(&bytes) {
+            for item in &list.items {
+                match item.action {
+                    abi::HSMA_CANCEL => handle.shared.note_cancel(item.cookie),
+                    abi::HSMA_ARCHIVE => handle.shared.note_archive_id(item.cookie, list.archive_id),
+                    _ => {}
+                }
+            }
+        }
 
         self.list.clear();
         self.list.resize(bytes.len().div_ceil(8), 0);

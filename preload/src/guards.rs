@@ -117,6 +117,15 @@ pub(crate) fn confirm_request(attempt: &Attempt) -> io::Result<()> {
     }
 }
 
+/// Returns 0 if this ARCHIVE may succeed, or else the errno to report. `file` is the one that it has read.
+pub(crate) fn end_archive(attempt: &Attempt, file: Option<File>) -> c_int {
+    let requested = attempt.handle.shared.archive_id(attempt.key.cookie);
+    let (Some(file), Some(requested)) = (file, requested) else { return 0 };
+    let Err(error) = guards::confirm_archive_id(&file, requested) else { return 0 };
+    log::line(Level::Error, &format!("archive of {} failed: {error}", attempt.key.fid));
+    error.errno()
+}
+
 /// Returns the release that a restore is about to end, or the errno with which the restore must fail.
 pub(crate) fn begin_restore(attempt: &Attempt) -> Result<Release, c_int> {
     let release = match open(attempt) {

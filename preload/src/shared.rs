@@ -24,6 +24,8 @@ const PROBE_SLOTS: usize = 32;
 const REMOVE_COUNTERS: usize = 1 << 16;
 
 const CANCEL_SLOTS: usize = 1 << 12;
+/// An MDT counts its cookies up, so this covers more of its requests than a copytool holds at a time.
+const ARCHIVE_ID_SLOTS: usize = 1 << 16;
 
 /// Slot state: never used.
 const EMPTY: u32 = 0;
@@ -103,6 +105,8 @@ pub(crate) struct Shared {
     running_removes: [AtomicU32; REMOVE_COUNTERS],
     /// The cookies of the latest cancels, each at the index that its value gives.
     cancels: [AtomicU64; CANCEL_SLOTS],
+    /// For the latest ARCHIVE requests, the low half of the cookie and the archive id, at the index that the cookie gives.
+    archive_ids: [AtomicU64; ARCHIVE_ID_SLOTS],
 }
 
 impl Shared {
@@ -174,6 +178,17 @@ impl Shared {
 
     pub(crate) fn has_received_cancel(&self, cookie: u64) -> bool {
         self.cancels[cookie as usize % CANCEL_SLOTS].load(Ordering::Acquire) == cookie
+    }
+
+    /// Records the archive id of an ARCHIVE. The copytool passes only the item on, and the id is in the item's list.
+    pub(crate) fn note_archive_id(&self, cookie: u64, archive_id: u32) {
+        let entry = cookie << 32 | u64::from(archive_id);
+        self.archive_ids[cookie as usize % ARCHIVE_ID_SLOTS].store(entry, Ordering::Release);
+    }
+
+    pub(crate) fn archive_id(&self, cookie: u64) -> Option<u32> {
+        let entry = self.archive_ids[cookie as usize % ARCHIVE_ID_SLOTS].load(Ordering::Acquire);
+        ((entry >> 32) as u32 == cookie as u32).then_some(entry as u32)
     }
 
     pub(crate) fn search_budget(&self) -> &SearchBudget {

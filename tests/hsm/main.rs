@@ -25,6 +25,7 @@ mod mover_clients;
 mod observers;
 mod openapi;
 mod ops;
+mod redirected_archives;
 mod redis;
 mod registration;
 mod restore_ahead;

@@ -15,8 +15,12 @@ pub const MIN_COOKIE_REUSE_TIME: Duration = Duration::from_millis(500);
 
 /// An open Lustre file. Since Lustre 2.15, a file can be released although it is open for reading (LU-13668).
 pub trait HsmFile {
+    fn state(&self) -> io::Result<FileHsmState>;
+
     /// Returns the `HS_*` flags.
-    fn flags(&self) -> io::Result<u32>;
+    fn flags(&self) -> io::Result<u32> {
+        Ok(self.state()?.flags)
+    }
 
     fn set_flags(&self, flags: u32) -> io::Result<()>;
 
@@ -29,6 +33,14 @@ pub trait HsmFile {
     /// Returns the file's oldest waiting or running request. The MDT searches its whole request log for it
     /// (`mdt_hsm_get_action`).
     fn first_request(&self) -> io::Result<LoggedRequest>;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FileHsmState {
+    /// The `HS_*` flags.
+    pub flags: u32,
+    /// The archive in which a restore looks for the file, or 0 if it never had one.
+    pub archive_id: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +57,10 @@ pub enum GuardError {
     Released,
     #[error("another request has restored the file, and users may have changed it since")]
     AlreadyRestored,
+    #[error(
+        "the request is for archive {requested}, but the file's archive id is now {current}; archive it again"
+    )]
+    OtherArchive { requested: u32, current: u32 },
     #[error("cannot {operation}: {source}")]
     Lustre { operation: &'static str, source: io::Error },
 }
@@ -55,6 +71,7 @@ impl GuardError {
             Self::Released => libc::EBUSY,
             // The daemon does not list a cancelled request as failed.
             Self::AlreadyRestored => libc::ECANCELED,
+            Self::OtherArchive { .. } => libc::EXDEV,
             Self::Lustre { source, .. } => source.raw_os_error().unwrap_or(libc::EIO),
         }
     }
@@ -84,6 +101,29 @@ pub fn prevent_release(file: &impl HsmFile) -> Result<(), GuardError> {
         return Err(GuardError::Released);
     }
     Ok(())
+}
+
+/// Fails if an administrator has given a file another archive id since the MDT sent its ARCHIVE for `requested`.
+///
+/// The success would mark the file as archived without changing the id (`hsm_cdt_request_completed`). A restore would
+/// then find an older copy in the other archive, or none.
+pub fn check_archive_id(state: FileHsmState, requested: u32) -> Result<(), GuardError> {
+    let current = state.archive_id;
+    if current == requested || current == 0 || requested == 0 {
+        Ok(())
+    } else {
+        Err(GuardError::OtherArchive { requested, current })
+    }
+}
+
+/// Like [`check_archive_id`], but reads the state. Call it before reporting the success of an ARCHIVE.
+pub fn confirm_archive_id(file: &impl HsmFile, requested: u32) -> Result<(), GuardError> {
+    match file.state() {
+        Ok(state) => check_archive_id(state, requested),
+        // A deleted file is never restored.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(failed("read the HSM state")(error)),
+    }
 }
 
 /// Tells one release of a file from the next: the file's archived data version.
@@ -235,8 +275,8 @@ mod tests {
     }
 
     impl HsmFile for Model {
-        fn flags(&self) -> io::Result<u32> {
-            Ok(self.flags.get())
+        fn state(&self) -> io::Result<FileHsmState> {
+            Ok(FileHsmState { flags: self.flags.get(), archive_id: 1 })
         }
 
         fn set_flags(&self, flags: u32) -> io::Result<()> {

@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd;
 use lustreapi_sys::abi::{self, hsm_current_action, hsm_state_set, hsm_user_state};
 use lustreapi_sys::{ioctl, xattr};
 
-use crate::guards::{HsmFile, LoggedRequest};
+use crate::guards::{FileHsmState, HsmFile, LoggedRequest};
 
 /// `_IOWR('f', 243, struct ll_ioc_lease)`.
 const LL_IOC_SET_LEASE: libc::Ioctl = 0xc00c_66f3;
@@ -29,11 +29,11 @@ pub enum LeaseRequest {
 }
 
 impl HsmFile for File {
-    fn flags(&self) -> io::Result<u32> {
+    fn state(&self) -> io::Result<FileHsmState> {
         let mut state = hsm_user_state::default();
         // SAFETY: the argument of this request is a struct hsm_user_state.
         check(unsafe { libc::ioctl(self.as_raw_fd(), ioctl::HSM_STATE_GET, &mut state) })?;
-        Ok(state.hus_states)
+        Ok(FileHsmState { flags: state.hus_states, archive_id: state.hus_archive_id })
     }
 
     fn set_flags(&self, flags: u32) -> io::Result<()> {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use coordinatool_archive::{Attributes, Fid, InodeState, Result, Stamp};
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_mover::worker::{LustreClient, OpenFile, VolatileFile};
-use coordinatool_mover_link::guards::{HsmFile, LoggedRequest};
+use coordinatool_mover_link::guards::{FileHsmState, HsmFile, LoggedRequest};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_RELEASED};
 use rustix::io::Errno;
 
@@ -181,7 +181,7 @@ impl LustreClient for Site {
 }
 
 impl HsmFile for FileHandle {
-    fn flags(&self) -> io::Result<u32> {
+    fn state(&self) -> io::Result<FileHsmState> {
         self.system_call("read the flags", |file| {
             let flags = [
                 (HS_ARCHIVED, file.archived_version.is_some()),
@@ -189,7 +189,8 @@ impl HsmFile for FileHandle {
                 (HS_RELEASED, file.is_released),
                 (HS_LOST, file.is_lost),
             ];
-            flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum()
+            let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum();
+            FileHsmState { flags, archive_id: crate::mover::ARCHIVE_ID }
         })
     }
 

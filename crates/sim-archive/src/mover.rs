@@ -25,7 +25,7 @@ use super::directory;
 use super::storage::Kind;
 use super::world::{Site, World};
 
-const ARCHIVE_ID: u32 = 1;
+pub(crate) const ARCHIVE_ID: u32 = 1;
 pub const MAX_CLOCK_LEAD: Duration = Duration::from_secs(3600);
 
 pub struct Mover {

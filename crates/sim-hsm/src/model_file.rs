@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::io;
 
 use coordinatool_base::time::Mono;
-use coordinatool_mover_link::guards::{self, HsmFile, LoggedRequest, SearchBudget};
+use coordinatool_mover_link::guards::{self, FileHsmState, HsmFile, LoggedRequest, SearchBudget};
 use lustre_sim::mdt::{Action, Answer, Call, ClientId, Cred, Effect, FileSystem, StateSet, Time};
 use lustreapi_sys::Fid;
 
@@ -59,9 +59,9 @@ impl<'a> ModelFile<'a> {
 }
 
 impl HsmFile for ModelFile<'_> {
-    fn flags(&self) -> io::Result<u32> {
+    fn state(&self) -> io::Result<FileHsmState> {
         match self.call(Call::StateGet { fid: self.fid })? {
-            Answer::State(state) => Ok(state.flags),
+            Answer::State(state) => Ok(FileHsmState { flags: state.flags, archive_id: state.archive_id }),
             other => unreachable!("the MDT answers a state query with {other:?}"),
         }
     }

@@ -6,25 +6,31 @@ use coordinatool_archive::{Archive, DataVersion, Error, Metadata, Result, Versio
 use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::read_back;
 use coordinatool_lustre::attributes;
-use coordinatool_mover_link::guards::HsmFile;
+use coordinatool_mover_link::guards::{self, HsmFile};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_RELEASED};
 
-use super::{FileOf, LustreClient, MdtReply, MoverProcess, OpenFile, Worker};
+use super::{FileOf, LustreClient, MdtReply, MoverProcess, OpenFile, Worker, request_error};
 
 impl<P: MoverProcess> Worker<'_, P> {
     pub(super) fn archive(&self) -> Result<MdtReply> {
         let archive = self.own_archive()?;
         let file = self.open_file()?;
-        let flags = file.flags().or_cannot("read the HSM state")?;
-        if flags & HS_RELEASED != 0 {
+        let state = file.state().or_cannot("read the HSM state")?;
+        if state.flags & HS_RELEASED != 0 {
             let message = "the file was released while the request was queued".to_owned();
             return Err(Error::Lustre { errno: libc::EALREADY, message });
         }
+        guards::check_archive_id(state, self.item.archive_id).map_err(|error| request_error(&error))?;
 
         let data_version = self.lustre.start_archive(self.item).or_cannot("begin the request on the MDT")?;
-        let was_archived = flags & HS_ARCHIVED != 0;
+        let was_archived = state.flags & HS_ARCHIVED != 0;
         let data_version = self.store(archive, &file, data_version, was_archived)?;
         self.check_may_report_success()?;
+
+        // To a quick request, a change of the archive id is the same as one just after its end. This saves an RPC.
+        if self.may_have_lost_cookie() {
+            guards::confirm_archive_id(&file, self.item.archive_id).map_err(|error| request_error(&error))?;
+        }
         let confirmed = self.confirm_cookie(&file);
 
         // Close the file before reporting the success. Users can request a release as soon as the MDT shows
