@@ -205,6 +205,12 @@ impl PowerChange {
         self.acted
     }
 
+    /// Returns true if an "off" from the call in progress would be a proof, although its device has not just reported
+    /// a successful power-off.
+    pub(crate) fn would_prove_off_without_switch(&self) -> bool {
+        self.goal != Goal::On && self.called.is_some_and(|(index, _)| !self.devices[index].reported_success)
+    }
+
     /// Returns the name of the first device of the current level, which identifies that level.
     pub(crate) fn leading_device(&self) -> Option<&str> {
         Some(&self.current_level()?.devices.first()?.name)

@@ -40,7 +40,7 @@ pub enum DeviceAnswer {
     Off,
     /// `status` exited with 2 but did not print "off". This is doubtful: a failure can exit with 2 too, and
     /// all agents of the fence-agents project print `Status: OFF`. So this answer counts as "off" only if the
-    /// device has reported the host as "on" before.
+    /// device has reported the host as "on" before, and as a proof only after a successful `off`.
     OffWithoutWord,
     /// `identify` returned the machine's UUID, in lower case. Compare it with [`same_machine`], because byte
     /// orders differ.

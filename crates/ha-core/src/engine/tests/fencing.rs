@@ -45,6 +45,28 @@ fn a_fenced_host_is_powered_on_once_its_groups_run_elsewhere() {
 }
 
 #[test]
+fn exit_code_2_without_output_is_a_proof_only_after_a_successful_power_off() {
+    let broken = DeviceAnswer::Failed("exit code 2".to_owned());
+    for (answer_to_off, fails_over) in [(DeviceAnswer::Done, true), (broken, false)] {
+        let mut harness = Harness::at_home(pair());
+        harness.run(Duration::from_secs(10));
+        harness.hold.extend([DeviceAction::Status, DeviceAction::Off]);
+        harness.crash("h1");
+
+        for _ in 0..600 {
+            harness.run(Duration::from_millis(100));
+            match harness.held.first() {
+                Some((_, _, DeviceAction::Off)) => harness.answer(answer_to_off.clone()),
+                Some((_, host, _)) if host.as_str() == "h1" => harness.answer(DeviceAnswer::OffWithoutWord),
+                Some(_) => harness.answer(DeviceAnswer::On),
+                None => {}
+            }
+        }
+        assert_eq!(harness.is_on("pool1", "h0"), fails_over, "{:?}", harness.log);
+    }
+}
+
+#[test]
 fn a_host_that_is_fenced_during_a_site_shutdown_stays_off() {
     let mut harness = Harness::at_home(powered_on_again());
     harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("no route to the BMC".to_owned()));

@@ -119,10 +119,21 @@ impl Fencing {
                 self.reported_on.insert(caller.host().clone());
                 DeviceAnswer::On
             }
-            DeviceAnswer::OffWithoutWord if self.reported_on.contains(caller.host()) => DeviceAnswer::Off,
+            DeviceAnswer::OffWithoutWord if self.accepts_off_without_word(&caller) => DeviceAnswer::Off,
             other => other,
         };
         Some((caller, answer))
+    }
+
+    /// A fence agent that has broken since it reported "on" can exit with 2 for every action. So a proof also needs
+    /// its success for `off`.
+    fn accepts_off_without_word(&self, caller: &CallOrigin) -> bool {
+        let procedure = match caller {
+            CallOrigin::Power(host, _) => self.runs.get(host).map(|run| &run.attempt().procedure),
+            CallOrigin::Check(..) | CallOrigin::Identify(..) => None,
+        };
+        let lacks_switch = matches!(procedure, Some(AttemptProcedure::Change(change)) if change.would_prove_off_without_switch());
+        self.reported_on.contains(caller.host()) && !lacks_switch
     }
 
     /// Forgets the calls of a run, and returns them so that their fence agents can be killed.
