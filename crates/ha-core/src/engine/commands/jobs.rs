@@ -46,7 +46,13 @@ impl View<'_> {
             }
         }
 
-        let records = self.doubt_skipped_stops(&order, &planned.jobs, effective);
+        let mut records = self.doubt_skipped_stops(&order, &planned.jobs, effective);
+        for job in &planned.jobs {
+            if let JobGoal::Running(resource) = &job.goal {
+                records.extend(self.renew_start(resource));
+            }
+        }
+
         let secrets = if let JobOrder::Plugin { secrets, .. } = order { secrets } else { Secrets::new() };
         Ok(CommandPlan {
             what: planned.what,

@@ -541,3 +541,26 @@ fn an_inherited_maintenance_survives_a_new_device_name_and_new_hosts() {
         }
     }
 }
+
+#[test]
+fn a_start_wins_a_merge_against_an_earlier_stop_that_its_manager_has_missed() {
+    for name in ["base", "tank"] {
+        let mut harness = Harness::new(with_parent());
+        harness.until("the group runs", |harness| harness.is_on("base", "h0"));
+        let without_stop = harness.engine.state().clone();
+        harness.submit(Command::Stop { target: name.to_owned() }).unwrap();
+        harness.run(MINUTE);
+        let with_stop = harness.engine.state().clone();
+
+        harness.restart(without_stop, LostState::No);
+        harness.run(MINUTE);
+        harness.submit(Command::Start { target: name.to_owned() }).unwrap();
+        let mut merged = harness.engine.state().clone();
+        merged.adopt_later_decisions(&with_stop);
+
+        harness.restart(merged, LostState::No);
+        harness.run(MINUTE);
+        assert!(harness.is_on("base", "h0"), "{name}: {:?}", harness.log);
+        assert_eq!(harness.host("h0").active.len(), 2, "{name}");
+    }
+}
