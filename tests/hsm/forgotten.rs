@@ -110,3 +110,28 @@ fn another_copytool_postpones_the_repair_with_an_alert() {
     forgotten.check_served();
     assert_eq!(bed.alerts("restores_forgotten"), [""; 0]);
 }
+
+#[test]
+fn a_restore_that_stays_with_another_copytool_raises_an_alert() {
+    let bed = Testbed::start("forgotten-stray");
+    let gate = Gate::open_for_all(&bed, "stray");
+    let _stray = MoverSettings::new(&bed, "stray", 3).without_library().behind(&gate).start(&bed);
+    let file = FileSet::create(&bed, 0..1);
+    file.archive(&Request::archive(1));
+    file.wait_ended();
+    file.release();
+
+    gate.close();
+    let reader = bed.lustre().read(&file.path(0));
+    bed.wait("the copytool has the restore", || !bed.lustre().no_active_requests());
+    let _daemon = start_successor(&bed, with_command(&bed));
+    let has_alert = || {
+        assert_eq!(request_run(&bed), 202);
+        bed.alerts("requests_not_adopted").iter().any(|alert| alert.to_string().contains(&file.fids()[0]))
+    };
+    bed.wait("an alert names the file", has_alert);
+
+    gate.open();
+    reader.finish_text().unwrap();
+    bed.wait("the alert has cleared", || !has_alert());
+}

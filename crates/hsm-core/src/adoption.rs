@@ -26,7 +26,7 @@ pub const DEPARTURE_DELAY: Duration = Duration::from_secs(5);
 /// The value that replaces the copytool's UUID in a record that must not be adopted. It is not a valid UUID.
 const WITHHELD: &str = "(withheld)";
 /// Maximum number of other copytools that are tracked per listing.
-const MAX_OTHER_COPYTOOLS: usize = 1024;
+pub(crate) const MAX_OTHER_COPYTOOLS: usize = 1024;
 
 /// The requests that `reconcile_adopt` allows the daemon to adopt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

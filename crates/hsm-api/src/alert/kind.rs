@@ -76,7 +76,7 @@ alert_kinds! {
         TakeoverUnreconciled = "takeover_unreconciled";
         /// The previous daemon is still registered as a copytool. The subject is its host.
         PredecessorRegistered = "predecessor_registered";
-        /// A reconciliation found requests that it could not adopt.
+        /// A reconciliation found requests that it could not adopt, or a restore that stays with another copytool.
         RequestsNotAdopted = "requests_not_adopted";
         /// An MDT has started restores without sending them, and the daemon cannot repair that.
         RestoresForgotten = "restores_forgotten";

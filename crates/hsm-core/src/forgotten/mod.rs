@@ -11,6 +11,7 @@
 //! The coordinator resubmits a forgotten archive, and [`restores`] makes the MDT send a forgotten restore. A remove
 //! is left to time out, because its file can have a newer copy by now.
 
+pub mod foreign_restores;
 pub mod restores;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ use coordinatool_hsm_protocol::copytools::Copytools;
 use coordinatool_hsm_protocol::reconcile::{Listed, ListedStatus, Reconcile};
 use lustreapi_sys::Fid;
 
+use self::foreign_restores::{ForeignRestore, ForeignRestores, OldestRestores};
 use self::restores::{LogState, Obstacle, UNSERVED_ARCHIVE_ID};
 use crate::adoption::{AdoptableRequests, AdoptionRule, adopted};
 
@@ -43,6 +45,7 @@ const MAX_ARCHIVE_IDS: usize = 512;
 pub struct LogSearch {
     /// The keys in `hsm.active_requests`.
     active: BTreeSet<RequestKey>,
+    oldest_restores: OldestRestores,
     /// The started archives and restores of `hsm.actions` that are not active, by file and cookie. The record is
     /// `None` if the file has a newer request, which then stands for what its user wants.
     suspects: BTreeMap<(Fid, u64), Option<Listed>>,
@@ -80,6 +83,7 @@ impl LogSearch {
     fn read_active(&mut self, record: &Listed) {
         let key = record.item.key();
         self.active_count += 1;
+        self.oldest_restores.read(record);
         self.suspects.remove(&(key.fid, key.cookie));
         if self.active.len() < MAX_ACTIVE_REQUESTS {
             self.active.insert(key);
@@ -167,7 +171,10 @@ impl LogSearch {
 
 /// The suspects of the searches so far.
 #[derive(Debug, Default)]
-pub struct ForgottenRequests(BTreeMap<(Fid, u64), Suspect>);
+pub struct ForgottenRequests {
+    suspects: BTreeMap<(Fid, u64), Suspect>,
+    foreign_restores: ForeignRestores,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Suspect {
@@ -188,6 +195,7 @@ pub struct Findings {
     /// Whether a search after [`CONFIRMATION_DELAY`] could report more requests.
     pub has_unconfirmed_suspects: bool,
     pub log: LogState,
+    pub foreign_restore: Option<ForeignRestore>,
 }
 
 impl ForgottenRequests {
@@ -201,25 +209,30 @@ impl ForgottenRequests {
         now: Mono,
     ) -> Findings {
         let log = search.log_state(rule, copytools, mdts);
-        let mut findings =
-            Findings { archives: Vec::new(), restores: Vec::new(), has_unconfirmed_suspects: false, log };
+        let mut findings = Findings {
+            archives: Vec::new(),
+            restores: Vec::new(),
+            has_unconfirmed_suspects: false,
+            log,
+            foreign_restore: self.foreign_restores.update(search.oldest_restores, rule, now),
+        };
 
         // The coordinator runs an adopted archive if the MDT turns out to know it, although another copytool may
         // have it.
         let may_adopt = rule.scope != AdoptableRequests::None && !rule.has_foreign_copytool(copytools);
 
         // A replaced request must not become a suspect again because its MDT was missing from one listing.
-        let previous = std::mem::take(&mut self.0);
+        let previous = std::mem::take(&mut self.suspects);
         if !mdts.is_complete {
             let replaced = previous.iter().filter(|(_, suspect)| **suspect == Suspect::Replaced);
-            self.0.extend(replaced.take(MAX_SUSPECTS));
+            self.suspects.extend(replaced.take(MAX_SUSPECTS));
         }
 
         for (id, record) in search.suspects {
             let (Some(record), Suspect::Since(since)) =
                 (record, previous.get(&id).copied().unwrap_or(Suspect::Since(now)))
             else {
-                self.0.insert(id, Suspect::Replaced);
+                self.suspects.insert(id, Suspect::Replaced);
                 continue;
             };
             let is_restore = record.item.action == Action::Restore;
@@ -227,14 +240,14 @@ impl ForgottenRequests {
                 continue;
             }
 
-            self.0.insert(id, Suspect::Since(since));
+            self.suspects.insert(id, Suspect::Since(since));
             if now.since(since) < CONFIRMATION_DELAY {
                 findings.has_unconfirmed_suspects = true;
             } else if is_restore {
                 findings.restores.push(record.item);
             } else {
                 findings.archives.push(adopted(record));
-                self.0.insert(id, Suspect::Replaced);
+                self.suspects.insert(id, Suspect::Replaced);
             }
         }
         findings

@@ -257,3 +257,25 @@ fn the_restores_that_a_failed_repair_has_cost_cause_no_further_pause() {
     let log = Daemon::new().search(30, &records[1..]).log;
     assert_eq!(repairs.plan(vec![later.item], &log, at(30)).map(|plan| plan.len()), Ok(1));
 }
+
+#[test]
+fn only_a_lasting_restore_of_a_served_archive_counts_as_foreign() {
+    let of = |agent: &str, action, cookie, archive_id| {
+        let mut record = Listed { agent: agent.into(), ..logged(action, 1, cookie, Started) };
+        record.item.archive_id = archive_id;
+        record
+    };
+    for (name, first, second, is_reported) in [
+        ("lasting", of("stray", Restore, 1, 1), of("stray", Restore, 1, 1), true),
+        ("another request", of("stray", Restore, 1, 1), of("stray", Restore, 2, 1), false),
+        ("own", of("own", Restore, 1, 1), of("own", Restore, 1, 1), false),
+        ("archive request", of("stray", Archive, 1, 1), of("stray", Archive, 1, 1), false),
+        ("other archive", of("stray", Restore, 1, 2), of("stray", Restore, 1, 2), false),
+    ] {
+        let mut daemon = Daemon::new();
+        daemon.rule.archive_ids = vec![1];
+        assert_eq!(daemon.search(0, &[first]).foreign_restore, None, "{name}");
+        assert_eq!(daemon.search(30, &[second]).foreign_restore.is_some(), is_reported, "{name}");
+        assert_eq!(daemon.search(60, &[]).foreign_restore, None, "{name}");
+    }
+}

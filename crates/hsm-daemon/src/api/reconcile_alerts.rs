@@ -3,6 +3,7 @@
 use coordinatool_alert::Severity;
 use coordinatool_hsm_api::alert::{self, AdoptOption};
 use coordinatool_hsm_api::{AlertKind, HsmAlert, SuggestedAction};
+use coordinatool_hsm_core::forgotten::foreign_restores::ForeignRestore;
 use coordinatool_hsm_core::forgotten::restores::Obstacle;
 
 use crate::reconcile::condition::{Condition, Unadopted};
@@ -28,6 +29,8 @@ pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<HsmAl
     if let Some(unadopted) = &condition.unadopted {
         let action = unadopted_action(unadopted, condition);
         alerts.push(warning(AlertKind::RequestsNotAdopted, "", unadopted_text(unadopted), action));
+    } else if let Some(restore) = &condition.foreign_restore {
+        alerts.push(foreign_restore_alert(restore));
     }
 
     if let Some(stuck) = &condition.stuck_restores {
@@ -46,6 +49,15 @@ pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<HsmAl
         alerts.push(warning(AlertKind::ReconcileFailed, "", text, Some(reconcile_again(condition))));
     }
     alerts
+}
+
+fn foreign_restore_alert(ForeignRestore { uuid, fid }: &ForeignRestore) -> HsmAlert {
+    let text = format!(
+        "the restore of {fid} is with a copytool that is not a mover, so its readers wait if that copytool has hung or \
+         exited. It runs on the client whose llite.*.uuid is {uuid}. Stop it, and then reconcile with `--adopt all`"
+    );
+    let action = SuggestedAction::ReconcileManually { adopt: Some(AdoptOption::All) };
+    warning(AlertKind::RequestsNotAdopted, "", text, Some(action))
 }
 
 fn blocked_log_alert(observer: &str) -> HsmAlert {

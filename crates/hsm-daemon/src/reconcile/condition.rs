@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_core::forgotten::foreign_restores::ForeignRestore;
+
 use super::forgotten_restores::StuckRestores;
 use super::observers::Address;
 use super::predecessors::Predecessor;
@@ -26,6 +28,7 @@ pub(crate) struct Condition {
     pub predecessors: Vec<Predecessor>,
     pub unadopted: Option<Unadopted>,
     pub stuck_restores: Option<StuckRestores>,
+    pub foreign_restore: Option<ForeignRestore>,
     /// The indexes of the MDTs that no observer serves, each with the observer that served it last.
     pub unserved_mdts: Vec<(u32, Option<String>)>,
     /// The errors of the latest queries to the observers.

@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 
 use coordinatool_config::defaults;
 use coordinatool_hsm_core::adoption::{AdoptableRequests, Departures};
+use coordinatool_hsm_core::forgotten::foreign_restores::ForeignRestore;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconciled};
 use coordinatool_lustre::feed::Feed;
@@ -144,6 +145,7 @@ struct State {
     clock: Clock,
     unadopted: Option<Unadopted>,
     stuck_restores: Option<StuckRestores>,
+    foreign_restore: Option<ForeignRestore>,
     /// Whether the repair of forgotten restores waits for another search.
     is_repairing_restores: bool,
     /// The error of the latest reconciliation from the configured source.
@@ -298,6 +300,7 @@ impl Reconciler {
             predecessors,
             unadopted: state.unadopted.clone(),
             stuck_restores: state.stuck_restores.clone(),
+            foreign_restore: state.foreign_restore.clone(),
             unserved_mdts: if state.observers.is_some() {
                 state.coverage.unserved(&mdts)
             } else {

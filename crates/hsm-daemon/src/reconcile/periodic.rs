@@ -206,6 +206,7 @@ impl Periodic {
         state.failure = None;
         state.log_stalls.record(None);
         state.stuck_restores = None;
+        state.foreign_restore = None;
         drop(state);
         for waiter in self.reconciler.take_waiters() {
             let _ = waiter.send(Err(Arc::new(NoSource.into())));

@@ -155,8 +155,10 @@ impl Session {
         let (mdts, records, reading_time) = end?;
         let contents = self.feed.contents();
         let now = self.reconciler.state.lock().clock.now().mono;
+        let findings = forgotten.update(log, &self.rule, &contents.copytools, mdts, now);
+        self.reconciler.state.lock().foreign_restore.clone_from(&findings.foreign_restore);
         Some(FinishedSearch {
-            findings: forgotten.update(log, &self.rule, &contents.copytools, mdts, now),
+            findings,
             records,
             reading_time,
             loop_period: contents.loop_period,
