@@ -49,9 +49,8 @@ async fn reconcile_without_input(
     api: &Api,
     options: &ReconcileOptions,
 ) -> Result<Option<Value>, CommandError> {
-    // The caller must upload a listing if the user has named a file, or has given `--all-mdts` or `--adopt`.
-    // These options apply only to an uploaded listing. The default `-` means standard input.
-    if options.file != Path::new("-") || options.all_mdts || options.adopt.is_some() {
+    // `--all-mdts` and `--adopt` apply only to an uploaded listing. The default `-` means standard input.
+    if options.file != Path::new("-") || options.all_mdts {
         return Ok(None);
     }
 
@@ -59,6 +58,12 @@ async fn reconcile_without_input(
     let is_terminal = io::stdin().is_terminal();
     let has_no_input = is_terminal || io::stdin().lock().fill_buf().is_ok_and(<[u8]>::is_empty);
     if !has_no_input {
+        return Ok(None);
+    }
+    if options.adopt.is_some() {
+        print_error(
+            "warning: --adopt needs the MDTs' listing as input, because the daemon does not fetch it for this option",
+        );
         return Ok(None);
     }
 
