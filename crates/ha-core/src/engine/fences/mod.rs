@@ -168,7 +168,9 @@ impl Engine {
 
     /// Handles the result of a call of a fence agent.
     pub(in crate::engine) fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
-        let Some((caller, answer)) = self.fencing.end_call(call, answer) else { return };
+        let has_off_proof =
+            |host: &HostId| self.hosts.get(host).is_some_and(|entry| entry.off_proof.is_some());
+        let Some((caller, answer)) = self.fencing.end_call(call, answer, has_off_proof) else { return };
         match caller {
             CallOrigin::Power(host, number) => self.power_answered(now, &host, number, answer),
             CallOrigin::Check(host, slot) => self.device_checked(now, &host, slot, &answer),

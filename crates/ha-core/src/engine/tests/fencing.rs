@@ -53,16 +53,30 @@ fn exit_code_2_without_output_is_a_proof_only_after_a_successful_power_off() {
         harness.hold.extend([DeviceAction::Status, DeviceAction::Off]);
         harness.crash("h1");
 
-        for _ in 0..600 {
-            harness.run(Duration::from_millis(100));
-            match harness.held.first() {
-                Some((_, _, DeviceAction::Off)) => harness.answer(answer_to_off.clone()),
-                Some((_, host, _)) if host.as_str() == "h1" => harness.answer(DeviceAnswer::OffWithoutWord),
-                Some(_) => harness.answer(DeviceAnswer::On),
-                None => {}
+        let run_a_minute = |harness: &mut Harness| {
+            for _ in 0..600 {
+                harness.run(Duration::from_millis(100));
+                match harness.held.first() {
+                    Some((_, _, DeviceAction::Off)) => harness.answer(answer_to_off.clone()),
+                    Some((_, host, _)) if host.as_str() == "h1" => {
+                        harness.answer(DeviceAnswer::OffWithoutWord)
+                    }
+                    Some(_) => harness.answer(DeviceAnswer::On),
+                    None => {}
+                }
             }
-        }
+        };
+        run_a_minute(&mut harness);
         assert_eq!(harness.is_on("pool1", "h0"), fails_over, "{:?}", harness.log);
+
+        // A later start needs a new reading of the power.
+        if fails_over {
+            harness.submit(Command::Stop { target: "pool1".to_owned() }).unwrap();
+            run_a_minute(&mut harness);
+            harness.submit(Command::Start { target: "pool1".to_owned() }).unwrap();
+            run_a_minute(&mut harness);
+            assert!(harness.is_on("pool1", "h0"), "{:?}", harness.log);
+        }
     }
 }
 

@@ -112,6 +112,7 @@ impl Fencing {
         &mut self,
         call: CallId,
         answer: DeviceAnswer,
+        has_off_proof: impl Fn(&HostId) -> bool,
     ) -> Option<(CallOrigin, DeviceAnswer)> {
         let caller = self.calls.remove(&call)?;
         let answer = match answer {
@@ -119,21 +120,25 @@ impl Fencing {
                 self.reported_on.insert(caller.host().clone());
                 DeviceAnswer::On
             }
-            DeviceAnswer::OffWithoutWord if self.accepts_off_without_word(&caller) => DeviceAnswer::Off,
+            DeviceAnswer::OffWithoutWord
+                if self.accepts_off_without_word(&caller, has_off_proof(caller.host())) =>
+            {
+                DeviceAnswer::Off
+            }
             other => other,
         };
         Some((caller, answer))
     }
 
     /// A fence agent that has broken since it reported "on" can exit with 2 for every action. So a proof also needs
-    /// its success for `off`.
-    fn accepts_off_without_word(&self, caller: &CallOrigin) -> bool {
+    /// its success for `off`, unless it only renews an earlier proof.
+    fn accepts_off_without_word(&self, caller: &CallOrigin, has_off_proof: bool) -> bool {
         let procedure = match caller {
             CallOrigin::Power(host, _) => self.runs.get(host).map(|run| &run.attempt().procedure),
             CallOrigin::Check(..) | CallOrigin::Identify(..) => None,
         };
         let lacks_switch = matches!(procedure, Some(AttemptProcedure::Change(change)) if change.would_prove_off_without_switch());
-        self.reported_on.contains(caller.host()) && !lacks_switch
+        self.reported_on.contains(caller.host()) && (has_off_proof || !lacks_switch)
     }
 
     /// Forgets the calls of a run, and returns them so that their fence agents can be killed.
