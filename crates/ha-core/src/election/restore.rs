@@ -4,6 +4,7 @@
 use coordinatool_ha_model::state::{Position, Record, State, log};
 
 use super::LocalCopy;
+use crate::engine::merge_decisions;
 
 /// Merges the state from etcd ([`super::Output::Elected`]) with the local copy of the manager on `host`.
 ///
@@ -68,7 +69,7 @@ fn join(mut newer: State, older: State) -> State {
     // Epochs show which decision is the later one, but only if both states come from the same cluster's
     // history.
     if newer.lineage.shares_a_leader_with(&older.lineage) {
-        newer.adopt_later_decisions(&older);
+        merge_decisions(&mut newer, &older);
     }
     newer.last_command = newer.last_command.max(older.last_command);
 
@@ -126,7 +127,7 @@ mod tests {
         copy.retired.insert("scratch-OST0007".to_owned());
         let went_back = Record::WentBack { why: "restored".to_owned(), missing: None };
         let state = restored(&after(&common, 2, 30, &[went_back, stop("ost1")]), copy);
-        assert_eq!(state.stopped, ["ost0".into(), "ost1".into()].into());
+        assert_eq!(state.stopped, ["\tfound-mounted\tost1".into(), "ost0".into(), "ost1".into()].into());
         assert!(state.retired.contains("scratch-OST0007") && state.went_back.is_some(), "{state:?}");
     }
 
@@ -153,6 +154,7 @@ mod tests {
         let common = after(&State::default(), 1, 10, &[]);
         let copy = State { detached: true, ..after(&common, 2, 11, &[stop("ost1")]) };
         let state = restored(&after(&common, 1, 12, &[stop("ost0")]), copy);
-        assert_eq!((state.stopped.len(), state.went_back), (2, None));
+        let doubt = "\tfound-mounted\tost0".into();
+        assert_eq!((state.stopped, state.went_back), ([doubt, "ost0".into(), "ost1".into()].into(), None));
     }
 }

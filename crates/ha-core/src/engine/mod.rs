@@ -71,3 +71,4 @@ pub use commit_gate::{CommitGate, Released};
 pub use event::{ConnectError, Effect, Effects, Event, LATE, LostState, Start};
 pub use input::{AgentQuery, EngineInput};
 pub use machine::Engine;
+pub(crate) use unintended_stops::merge_decisions;

@@ -1,7 +1,7 @@
 //! Finds targets that are kept stopped although their administrator probably expects them to run.
 //!
 //! A stop by an operator raises no alert. But a command can fail before it lifts the stop, or skip a target that the
-//! configuration has lost. A restored backup can bring an old stop back, and a reload can extend a stop to another
+//! configuration has lost. A restored backup or a merge of two states can bring an old stop back, and a reload can extend a stop to another
 //! target.
 //!
 //! The manager still applies such a stop, because a start could disturb a repair. It raises an alert until an
@@ -15,20 +15,20 @@ use coordinatool_ha_model::config::{Config, Resource, with_ancestors};
 use coordinatool_ha_model::jobs::job::{Job, JobGoal};
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::jobs::plan;
-use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::{Record, State};
 use coordinatool_ha_model::storage::{StorageName, is_target_or_pool};
 
 use super::machine::Engine;
 use super::parts::resources::DefinitionId;
 use super::view::View;
-use super::view::marks::Mark;
+use super::view::marks::{Mark, stopped_names};
 
 /// Why a stop is probably unintended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopDoubt {
     /// A command that should have started the target has failed, was cancelled, or has skipped it.
     StartMissed,
-    /// The target was found mounted after the stop, or a reload has extended the stop to it.
+    /// The target was found mounted after the stop, or a reload or a merge has extended the stop to it.
     FoundMounted,
 }
 
@@ -37,6 +37,18 @@ impl StopDoubt {
 
     pub(crate) fn mark(self, target: &ResourceId) -> Mark {
         Mark::UnintendedStop { target: target.clone(), doubt: self }
+    }
+}
+
+/// Adds the later decisions of `older` to `newer`. A stop among them is doubtful, because operators have seen its target
+/// run since.
+pub(crate) fn merge_decisions(newer: &mut State, older: &State) {
+    let before: BTreeSet<_> = stopped_names(newer).collect();
+    newer.adopt_later_decisions(older);
+
+    let after: BTreeSet<_> = stopped_names(newer).collect();
+    for name in after.difference(&before) {
+        newer.apply(&StopDoubt::FoundMounted.mark(name).addition());
     }
 }
 

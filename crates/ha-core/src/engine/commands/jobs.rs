@@ -48,8 +48,10 @@ impl View<'_> {
 
         let mut records = self.doubt_skipped_stops(&order, &planned.jobs, effective);
         for job in &planned.jobs {
-            if let JobGoal::Running(resource) = &job.goal {
-                records.extend(self.renew_start(resource));
+            if let JobGoal::Running(resource) | JobGoal::Stopped { resource, .. } = &job.goal
+                && self.config.resources.contains_key(resource)
+            {
+                records.extend(self.renew_stop_flags([resource]));
             }
         }
 

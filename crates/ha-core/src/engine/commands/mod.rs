@@ -6,6 +6,7 @@ mod jobs;
 mod maintenance;
 mod moves;
 mod power;
+mod renewals;
 mod resources;
 
 use coordinatool_base::time::Now;
@@ -255,7 +256,7 @@ impl View<'_> {
         }
         Ok(CommandPlan {
             consequences,
-            records: vec![Record::GroupFlags { group: group.clone(), flags }],
+            records: renewals::decide_management(&group, flags),
             follow_up: FollowUp::Reprobe(vec![group.clone()]),
             ..CommandPlan::new(EventKind::Manage, group)
         })
@@ -270,7 +271,7 @@ impl View<'_> {
             consequences: vec![format!(
                 "{group} will only be monitored; its host will not be fenced automatically"
             )],
-            records: vec![Record::GroupFlags { group: group.clone(), flags }],
+            records: renewals::decide_management(&group, flags),
             ..CommandPlan::new(EventKind::Unmanage, group)
         })
     }
@@ -284,7 +285,7 @@ impl View<'_> {
             consequences: vec![format!(
                 "{host} will be allowed to run groups again; this command does not move any group"
             )],
-            records: vec![Record::HostFlags { host: host.clone(), flags }],
+            records: renewals::decide_activation(&host, flags),
             ..CommandPlan::new(EventKind::Activate, host)
         })
     }

@@ -57,7 +57,7 @@ impl View<'_> {
         let flags = HostFlags { deactivated: true, ..self.host_flags(&host) };
         Ok(CommandPlan {
             consequences,
-            records: vec![Record::HostFlags { host: host.clone(), flags }],
+            records: super::renewals::decide_activation(&host, flags),
             goal: self.goal_of_deactivation(now, &host),
             ..CommandPlan::new(EventKind::Deactivate, host)
         })

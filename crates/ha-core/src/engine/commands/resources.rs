@@ -46,7 +46,10 @@ impl View<'_> {
             ));
         }
 
-        let mut records = self.renew_start(&resource.spec.id);
+        let mut records = match resource.parent {
+            None => self.renew_stop_flags(&group.members),
+            Some(_) => self.renew_stop_flags(self.with_ancestors(&resource.spec.id)),
+        };
         records.extend(self.flags_for_start(group, resource));
         Ok(CommandPlan {
             consequences: vec![format!("{target} and the resources that it depends on will be started")],
@@ -71,31 +74,6 @@ impl View<'_> {
             records: self.flags_for_start(group, resource),
             ..CommandPlan::new(EventKind::Start, target)
         })
-    }
-
-    /// Returns the records that make the start of a resource without a stop count as a decision.
-    ///
-    /// This state may have missed a stop, which a merge of two states would apply unless it has a later change of the
-    /// same flag. So each flag is set and cleared again. The records are applied together, and nothing is stopped.
-    pub(in crate::engine) fn renew_start(&self, id: &ResourceId) -> Vec<Record> {
-        let Some(resource) = self.config.resources.get(id) else { return Vec::new() };
-        let flags = self.group_flags(&resource.group);
-        if flags.stopped || self.is_kept_stopped(id) {
-            return Vec::new();
-        }
-
-        let mut records = Vec::new();
-        for stopped in [true, false] {
-            let flags = GroupFlags { stopped, ..flags.clone() };
-            records.push(Record::GroupFlags { group: resource.group.clone(), flags });
-
-            // The flag of the group serves as the flag of its root.
-            for member in self.with_ancestors(id).filter(|member| member.as_str() != resource.group.as_str())
-            {
-                records.push(Record::ResourceStopped { resource: member.clone(), stopped });
-            }
-        }
-        records
     }
 
     /// Returns the records that let a resource and its ancestors run. Starting the root starts the whole
@@ -173,8 +151,13 @@ impl View<'_> {
             .is_some_and(|(_, one)| one.candidates.values().any(|observed| observed.may_be_active()));
         Ok(CommandPlan {
             consequences: vec![consequence],
-            records: [vec![record], self.renew_earlier_stops(&group), self.confirm_stops(&resource.spec.id)]
-                .concat(),
+            records: [
+                self.renew_stop_flags([&resource.spec.id]),
+                vec![record],
+                self.renew_earlier_stops(&group),
+                self.confirm_stops(&resource.spec.id),
+            ]
+            .concat(),
             goal: Goal::Down { group, resource: resource.spec.id.clone(), was_located },
             ..CommandPlan::new(EventKind::Stop, target)
         })

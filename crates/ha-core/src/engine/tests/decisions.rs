@@ -542,25 +542,55 @@ fn an_inherited_maintenance_survives_a_new_device_name_and_new_hosts() {
     }
 }
 
+/// Runs `common`, and then `missed`. A manager that has missed the latter runs `later`, and both states are merged.
+fn after_merge(common: Option<Command>, missed: Command, later: Option<Command>) -> Harness {
+    let submit = |harness: &mut Harness, command: Option<Command>| {
+        harness.run(MINUTE);
+        if let Some(command) = command {
+            harness.submit(command).unwrap();
+            harness.run(MINUTE);
+        }
+        harness.engine.state().clone()
+    };
+
+    let mut harness = Harness::new(with_parent());
+    let outdated = submit(&mut harness, common);
+    let in_etcd = submit(&mut harness, Some(missed));
+    harness.restart(outdated, LostState::No);
+    let mut merged = submit(&mut harness, later);
+
+    crate::engine::merge_decisions(&mut merged, &in_etcd);
+    harness.crash("h0");
+    harness.restart(merged, LostState::No);
+    harness.run(5 * MINUTE);
+    harness
+}
+
 #[test]
-fn a_start_wins_a_merge_against_an_earlier_stop_that_its_manager_has_missed() {
-    for name in ["base", "tank"] {
-        let mut harness = Harness::new(with_parent());
-        harness.until("the group runs", |harness| harness.is_on("base", "h0"));
-        let without_stop = harness.engine.state().clone();
-        harness.submit(Command::Stop { target: name.to_owned() }).unwrap();
-        harness.run(MINUTE);
-        let with_stop = harness.engine.state().clone();
+fn a_command_that_changes_nothing_wins_a_merge_against_a_missed_one() {
+    let stop = |name: &str| Command::Stop { target: name.to_owned() };
+    let start = |name: &str| Command::Start { target: name.to_owned() };
+    let unmanage = || Command::Unmanage { group: "base".into() };
+    let deactivate = || Command::Deactivate { host: "h1".into(), force: true };
 
-        harness.restart(without_stop, LostState::No);
-        harness.run(MINUTE);
-        harness.submit(Command::Start { target: name.to_owned() }).unwrap();
-        let mut merged = harness.engine.state().clone();
-        merged.adopt_later_decisions(&with_stop);
-
-        harness.restart(merged, LostState::No);
-        harness.run(MINUTE);
-        assert!(harness.is_on("base", "h0"), "{name}: {:?}", harness.log);
-        assert_eq!(harness.host("h0").active.len(), 2, "{name}");
+    for (common, missed, later, running) in [
+        (None, stop("base"), start("base"), 2),
+        (None, stop("tank"), start("tank"), 2),
+        (None, stop("tank"), start("base"), 2),
+        (Some(stop("base")), start("base"), stop("base"), 0),
+        (Some(stop("tank")), start("tank"), stop("tank"), 1),
+        (Some(unmanage()), Command::Manage { group: "base".into() }, unmanage(), 0),
+        (Some(deactivate()), Command::Activate { host: "h1".into() }, deactivate(), 0),
+    ] {
+        let case = format!("{missed:?}, then {later:?}");
+        let mut harness = after_merge(common, missed, Some(later));
+        assert_eq!(harness.host("h1").active.len(), running, "{case}: {:?}", harness.log);
     }
+}
+
+#[test]
+fn a_missed_stop_that_a_merge_applies_raises_an_alert() {
+    let harness = after_merge(None, Command::Stop { target: "tank".to_owned() }, None);
+    let alerts = format!("{:?}", harness.status().alerts);
+    assert!(alerts.contains("tank is stopped, because an earlier stop"), "{alerts}");
 }

@@ -5,7 +5,7 @@
 
 use coordinatool_base::time::Wall;
 use coordinatool_ha_api::ids::{HostId, ResourceId};
-use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::{Record, State};
 
 use super::View;
 use crate::engine::unconfigured_targets::{Evidence, UnconfiguredTarget};
@@ -89,16 +89,20 @@ impl Mark {
     }
 }
 
+/// Returns the resources that have a stop of their own, including those that are no longer configured.
+pub(crate) fn stopped_names(state: &State) -> impl Iterator<Item = ResourceId> {
+    let groups = state.groups.iter().filter(|(_, flags)| flags.stopped);
+    let members = state.stopped.iter().filter(|name| !name.as_str().starts_with('\t'));
+    groups.map(|(root, _)| root.as_str().into()).chain(members.cloned())
+}
+
 impl View<'_> {
     pub(crate) fn marks(&self) -> impl Iterator<Item = Mark> {
         self.state.stopped.iter().filter_map(Mark::parse)
     }
 
-    /// Returns the resources that have a stop of their own, including those that are no longer configured.
     pub(crate) fn stopped_names(&self) -> impl Iterator<Item = ResourceId> {
-        let groups = self.state.groups.iter().filter(|(_, flags)| flags.stopped);
-        let members = self.state.stopped.iter().filter(|name| !name.as_str().starts_with('\t'));
-        groups.map(|(root, _)| root.as_str().into()).chain(members.cloned())
+        stopped_names(self.state)
     }
 
     /// Returns the resources that have [`Mark::Unmounted`] for a host.
