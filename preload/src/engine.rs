@@ -163,8 +163,7 @@ impl Engine {
             for item in &list.items {
                 match item.action {
                     abi::HSMA_CANCEL => handle.shared.note_cancel(item.cookie),
-                    abi::HSMA_ARCHIVE => handle.shared.note_archive_id(item.cookie, list.archive_id),
-                    _ => {}
+                    _ => handle.shared.note_archive_id(item.cookie, list.archive_id),
                 }
             }
         }

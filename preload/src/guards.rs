@@ -117,11 +117,15 @@ pub(crate) fn confirm_request(attempt: &Attempt) -> io::Result<()> {
     }
 }
 
+/// Like a request without an archive id, one whose id is unknown has 0.
+fn requested_archive_id(attempt: &Attempt) -> u32 {
+    attempt.handle.shared.archive_id(attempt.key.cookie).unwrap_or(0)
+}
+
 /// Returns 0 if this ARCHIVE may succeed, or else the errno to report. `file` is the one that it has read.
 pub(crate) fn end_archive(attempt: &Attempt, file: Option<File>) -> c_int {
-    let requested = attempt.handle.shared.archive_id(attempt.key.cookie);
-    let (Some(file), Some(requested)) = (file, requested) else { return 0 };
-    let Err(error) = guards::confirm_archive_id(&file, requested) else { return 0 };
+    let Some(file) = file else { return 0 };
+    let Err(error) = guards::confirm_archive_id(&file, requested_archive_id(attempt)) else { return 0 };
     log::line(Level::Error, &format!("archive of {} failed: {error}", attempt.key.fid));
     error.errno()
 }
@@ -129,7 +133,7 @@ pub(crate) fn end_archive(attempt: &Attempt, file: Option<File>) -> c_int {
 /// Returns the release that a restore is about to end, or the errno with which the restore must fail.
 pub(crate) fn begin_restore(attempt: &Attempt) -> Result<Release, c_int> {
     let release = match open(attempt) {
-        Ok(Some(file)) => guards::current_release(&file),
+        Ok(Some(file)) => guards::current_release(&file, requested_archive_id(attempt)),
         Ok(None) => Ok(Release::default()),
         Err(source) => Err(GuardError::Lustre { operation: "open the file", source }),
     };

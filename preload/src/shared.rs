@@ -105,7 +105,7 @@ pub(crate) struct Shared {
     running_removes: [AtomicU32; REMOVE_COUNTERS],
     /// The cookies of the latest cancels, each at the index that its value gives.
     cancels: [AtomicU64; CANCEL_SLOTS],
-    /// For the latest ARCHIVE requests, the low half of the cookie and the archive id, at the index that the cookie gives.
+    /// For the latest requests, the low half of the cookie and the archive id, at the index that the cookie gives.
     archive_ids: [AtomicU64; ARCHIVE_ID_SLOTS],
 }
 
@@ -180,7 +180,7 @@ impl Shared {
         self.cancels[cookie as usize % CANCEL_SLOTS].load(Ordering::Acquire) == cookie
     }
 
-    /// Records the archive id of an ARCHIVE. The copytool passes only the item on, and the id is in the item's list.
+    /// Records the archive id of a request. The copytool passes only the item on, and the id is in the item's list.
     pub(crate) fn note_archive_id(&self, cookie: u64, archive_id: u32) {
         let entry = cookie << 32 | u64::from(archive_id);
         self.archive_ids[cookie as usize % ARCHIVE_ID_SLOTS].store(entry, Ordering::Release);

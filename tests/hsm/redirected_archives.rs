@@ -1,11 +1,11 @@
-//! An administrator gives a file another archive id while its archive request is waiting or running. The MDT would
-//! take the request's success for a copy in the other archive.
+//! An administrator gives a file another archive id. A request for the former id must then neither mark the file as
+//! archived, nor restore it from there.
 
 use std::fs;
 
-use harness::native_mover::native;
+use harness::native_mover::{archive, native};
 use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed};
-use lustreapi_sys::abi::HS_EXISTS;
+use lustreapi_sys::abi::{HS_EXISTS, HS_RELEASED};
 
 fn redirect(bed: &Testbed, file: &FileSet<'_>) {
     bed.lustre().client().set_state(&file.path(0), HS_EXISTS.into(), 0, 2).unwrap();
@@ -64,4 +64,31 @@ fn the_mover_fails_a_request_that_was_running() {
     redirect(&bed, &file);
 
     check_is_not_archived(&bed, &daemon, &file);
+}
+
+fn check_restore_from_former_archive_fails(bed: &Testbed, mover: MoverSettings) {
+    let daemon = Daemon::start(bed, &Settings::new());
+    let _mover = mover.start(bed);
+    let file = FileSet::create(bed, 0..1);
+    archive(&file);
+    file.release();
+    redirect(bed, &file);
+
+    file.restore(&Request::archive(1));
+    file.wait_ended();
+    daemon.wait_known(0);
+    assert_ne!(file.states()[0] & HS_RELEASED, 0);
+    assert_eq!(bed.api_status()["dead_letters"], 1);
+}
+
+#[test]
+fn the_library_restores_nothing_from_the_former_archive() {
+    let bed = Testbed::start("redirect-restore-library");
+    check_restore_from_former_archive_fails(&bed, MoverSettings::new(&bed, "a", 1));
+}
+
+#[test]
+fn the_mover_restores_nothing_from_the_former_archive() {
+    let bed = Testbed::start("redirect-restore-mover");
+    check_restore_from_former_archive_fails(&bed, native(&bed, "native"));
 }

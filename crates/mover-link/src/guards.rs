@@ -58,7 +58,7 @@ pub enum GuardError {
     #[error("another request has restored the file, and users may have changed it since")]
     AlreadyRestored,
     #[error(
-        "the request is for archive {requested}, but the file's archive id is now {current}; archive it again"
+        "the request is for archive {requested}, but the file's archive id is {current}; make a new request"
     )]
     OtherArchive { requested: u32, current: u32 },
     #[error("cannot {operation}: {source}")]
@@ -103,10 +103,10 @@ pub fn prevent_release(file: &impl HsmFile) -> Result<(), GuardError> {
     Ok(())
 }
 
-/// Fails if an administrator has given a file another archive id since the MDT sent its ARCHIVE for `requested`.
+/// Fails if a request is for another archive than its file's, as after an administrator has moved the file.
 ///
-/// The success would mark the file as archived without changing the id (`hsm_cdt_request_completed`). A restore would
-/// then find an older copy in the other archive, or none.
+/// The success of an ARCHIVE would mark the file as archived without changing its id (`hsm_cdt_request_completed`). A
+/// RESTORE can name any archive (`mdt_hsm_register_hal`). In both cases, the file could get an older copy.
 pub fn check_archive_id(state: FileHsmState, requested: u32) -> Result<(), GuardError> {
     let current = state.archive_id;
     if current == requested || current == 0 || requested == 0 {
@@ -131,30 +131,33 @@ pub fn confirm_archive_id(file: &impl HsmFile, requested: u32) -> Result<(), Gua
 pub struct Release(pub u64);
 
 /// Returns the release that a restore is about to end, or the default if the file is deleted. Fails if the file is not
-/// released. Call it when a restore begins, and pass the result to [`confirm_release`].
+/// released, or is not in the archive `requested`. Call it when a restore begins, and pass the result to
+/// [`confirm_release`].
 ///
 /// A cancel or a purge unlocks a file while its restore is running, so a second restore can overtake that one or
 /// follow it. The MDT accepts both, and the later one would replace what users have written in between
 /// (`mdt_agent_record_update_cb`, `hsm_swap_layouts`).
-pub fn current_release(file: &impl HsmFile) -> Result<Release, GuardError> {
-    read_release(file).map(Option::unwrap_or_default)
+pub fn current_release(file: &impl HsmFile, requested: u32) -> Result<Release, GuardError> {
+    let Some((release, state)) = read_release(file)? else { return Ok(Release::default()) };
+    check_archive_id(state, requested)?;
+    Ok(release)
 }
 
 /// Fails if the file has been restored since this restore began, even if it has been released again. Call it just
 /// before reporting the success.
 pub fn confirm_release(file: &impl HsmFile, at_begin: Release) -> Result<(), GuardError> {
     match read_release(file)? {
-        Some(release) if release != at_begin => Err(GuardError::AlreadyRestored),
+        Some((release, _)) if release != at_begin => Err(GuardError::AlreadyRestored),
         // A deleted file has no data to replace.
         Some(_) | None => Ok(()),
     }
 }
 
 /// Returns `None` if the file is deleted.
-fn read_release(file: &impl HsmFile) -> Result<Option<Release>, GuardError> {
-    match file.archived_version().and_then(|version| Ok((version, file.flags()?))) {
-        Ok((_, flags)) if flags & HS_RELEASED == 0 => Err(GuardError::AlreadyRestored),
-        Ok((version, _)) => Ok(Some(Release(version))),
+fn read_release(file: &impl HsmFile) -> Result<Option<(Release, FileHsmState)>, GuardError> {
+    match file.archived_version().and_then(|version| Ok((version, file.state()?))) {
+        Ok((_, state)) if state.flags & HS_RELEASED == 0 => Err(GuardError::AlreadyRestored),
+        Ok((version, state)) => Ok(Some((Release(version), state))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(failed("read the HSM state")(error)),
     }
@@ -322,7 +325,7 @@ mod tests {
             (HS_ARCHIVED, ARCHIVED_VERSION, false, false),
         ] {
             let file = file(flags, LoggedRequest::Other);
-            assert_eq!(current_release(&file).is_ok(), may_begin, "{flags:#x}");
+            assert_eq!(current_release(&file, 1).is_ok(), may_begin, "{flags:#x}");
             assert_eq!(confirm_release(&file, Release(version_at_begin)).is_ok(), may_succeed, "{flags:#x}");
         }
     }

@@ -19,7 +19,8 @@ impl<P: MoverProcess> Worker<'_, P> {
     pub(super) fn restore(&self) -> Result<MdtReply> {
         self.confirm_request_with_mdt()?;
         let released = self.open_file()?;
-        let release = guards::current_release(&released).map_err(|error| self.refuse(&error))?;
+        let release =
+            guards::current_release(&released, self.item.archive_id).map_err(|error| self.refuse(&error))?;
 
         let volatile = match self.fill_volatile(&released) {
             Err(Error::Cold(mut copy)) => {

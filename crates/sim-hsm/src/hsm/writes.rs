@@ -91,6 +91,7 @@ impl World {
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number) else { return 0 };
         let (client, fid, at_begin) = (state.client, attempt.item.fid, attempt.release);
+        let archive_id = attempt.item.archive_id;
         let is_running_restore = attempt.item.action == Action::Restore && attempt.error == 0;
 
         // An MDT that is down has forgotten the request, and rejects the completion.
@@ -100,7 +101,7 @@ impl World {
         let file = self.model_file(client, fid);
         let result = match at_begin {
             Some(release) => guards::confirm_release(&file, release).map(|()| at_begin),
-            None => guards::current_release(&file).map(Some),
+            None => guards::current_release(&file, archive_id).map(Some),
         };
 
         let errno = result.as_ref().map_or_else(|error| error.errno(), |_| 0);
