@@ -1,6 +1,9 @@
 //! The requests that this mover holds. Only one request per file runs at a time: the coordinator can dispatch
-//! the next one while a stopped attempt is still in a system call. The exception is an attempt that is stuck
-//! in an unavailable destination, because its call may never return.
+//! the next one while a stopped attempt is still in a system call. There are two exceptions:
+//!
+//! - An attempt that is stuck in an unavailable destination, because its call may never return.
+//! - A restore does not wait for an archive or a remove. If the file was released during an archive, that archive's
+//!   next read waits for the restore.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,9 +27,22 @@ struct Running {
     advanced_at: Mono,
 }
 
+/// At most one request runs in each lane.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Lane {
+    Restore(Fid),
+    ArchiveOrRemove(Fid),
+}
+
+impl Lane {
+    fn of(item: &ActionItem) -> Self {
+        if item.action == Action::Restore { Self::Restore(item.fid) } else { Self::ArchiveOrRemove(item.fid) }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    running: BTreeMap<Fid, Running>,
+    running: BTreeMap<Lane, Running>,
     waiting: VecDeque<Attempt>,
     finished_bytes: CopiedBytes,
 }
@@ -40,30 +56,40 @@ impl Requests {
         self.waiting.push_back(attempt);
     }
 
-    /// Finds the first waiting request whose file has no running request, and marks it as running.
+    /// Finds the first waiting request that need not wait for a running one, and marks it as running.
     pub(super) fn start_next(&mut self, now: Mono) -> Option<Arc<Attempt>> {
-        let index = self.waiting.iter().position(|attempt| !self.running.contains_key(&attempt.item.fid))?;
+        let index = self.waiting.iter().position(|attempt| self.may_start(&attempt.item))?;
         let attempt = Arc::new(self.waiting.remove(index)?);
+
+        // The memory of an archive that waits for this restore must not keep the restore waiting.
+        if let Some(overtaken) = self.running.get(&Lane::ArchiveOrRemove(attempt.item.fid)) {
+            overtaken.attempt.control.write_off_memory();
+        }
+
         let running = Running {
             attempt: Arc::clone(&attempt),
             progress_reported_at: now,
             transferred_bytes: 0,
             advanced_at: now,
         };
-        self.running.insert(attempt.item.fid, running);
+        self.running.insert(Lane::of(&attempt.item), running);
         Some(attempt)
+    }
+
+    fn may_start(&self, item: &ActionItem) -> bool {
+        !self.running.contains_key(&Lane::of(item)) && !self.running.contains_key(&Lane::Restore(item.fid))
     }
 
     /// Returns whether the coordinator expects the result. It does not for a revoked attempt, whose result
     /// could be mistaken for the result of a later attempt at the same request.
     pub(super) fn finish(&mut self, attempt: &Arc<Attempt>) -> bool {
-        let fid = attempt.item.fid;
+        let lane = Lane::of(&attempt.item);
         // If this attempt was abandoned, another attempt for the same file may be running by now.
-        if !self.running.get(&fid).is_some_and(|running| Arc::ptr_eq(&running.attempt, attempt)) {
+        if !self.running.get(&lane).is_some_and(|running| Arc::ptr_eq(&running.attempt, attempt)) {
             return false;
         }
 
-        self.running.remove(&fid);
+        self.running.remove(&lane);
         self.finished_bytes.add(attempt.item.action, attempt.done_bytes());
         attempt.stop_reason() != Some(StopReason::Revoked)
     }
@@ -159,6 +185,28 @@ mod tests {
         let second = requests.start_next(Mono(0)).unwrap();
         assert_eq!(second.stop_reason(), None);
         assert!(requests.finish(&second) && requests.is_empty());
+    }
+
+    #[test]
+    fn a_restore_waits_neither_for_an_archive_of_its_file_nor_for_its_memory() {
+        let limits = Limits::new(100, None);
+        let attempt = |action, cookie| {
+            Attempt::new(ActionItem::new(action, Fid::new(0x400, 1, 0), cookie, 1), Control::new(&limits))
+        };
+        let mut requests = Requests::default();
+        requests.add(attempt(Action::Archive, 1));
+        let archive = requests.start_next(Mono(0)).unwrap();
+        let _buffer = archive.control.reserve(100).unwrap();
+
+        requests.add(attempt(Action::Remove, 2));
+        requests.add(attempt(Action::Restore, 3));
+        let restore = requests.start_next(Mono(0)).unwrap();
+        assert_eq!(restore.item.action, Action::Restore);
+        assert!(restore.control.try_reserve(50).is_some());
+
+        assert!(requests.finish(&archive) && requests.start_next(Mono(0)).is_none());
+        assert!(requests.finish(&restore));
+        assert_eq!(requests.start_next(Mono(0)).unwrap().item.action, Action::Remove);
     }
 
     #[test]
