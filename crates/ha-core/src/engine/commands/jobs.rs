@@ -48,11 +48,7 @@ impl View<'_> {
 
         let mut records = self.doubt_skipped_stops(&order, &planned.jobs, effective);
         for job in &planned.jobs {
-            if let JobGoal::Running(resource) | JobGoal::Stopped { resource, .. } = &job.goal
-                && self.config.resources.contains_key(resource)
-            {
-                records.extend(self.renew_stop_flags([resource]));
-            }
+            records.extend(self.renew_stop_flags(self.resource_decided_by(&job.goal)));
         }
 
         let secrets = if let JobOrder::Plugin { secrets, .. } = order { secrets } else { Secrets::new() };

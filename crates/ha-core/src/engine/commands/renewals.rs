@@ -5,12 +5,25 @@
 //! changes a flag and changes it back. The records of a command are applied together, so nothing acts in between.
 
 use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::jobs::job::JobGoal;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 use coordinatool_ha_model::state::{JobRecord, Record};
 
 use crate::engine::view::View;
 
 impl View<'_> {
+    /// Returns the resource whose start or stop a job decides. A site shutdown says nothing about an operator's stop.
+    pub(super) fn resource_decided_by<'a>(&self, goal: &'a JobGoal) -> Option<&'a ResourceId> {
+        let resource = match goal {
+            JobGoal::Stopped { resource, with_site: true } if !self.starts_with_site(resource) => {
+                return None;
+            }
+            JobGoal::Running(resource) | JobGoal::Stopped { resource, .. } => resource,
+            _ => return None,
+        };
+        self.config.resources.contains_key(resource).then_some(resource)
+    }
+
     pub(super) fn renew_stop_flags<'a>(&self, ids: impl IntoIterator<Item = &'a ResourceId>) -> Vec<Record> {
         let mut records = Vec::new();
         for id in ids {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, load};
+use coordinatool_ha_model::jobs::order::JobOrder;
 
 use super::harness::Harness;
 use crate::engine::LostState;
@@ -181,8 +182,6 @@ fn the_maintenances_of_a_group_and_of_its_former_host_are_independent() {
 
 #[test]
 fn a_group_that_is_renamed_during_a_site_shutdown_starts_with_the_site() {
-    use coordinatool_ha_model::jobs::order::JobOrder;
-
     let except = vec!["h0".into(), "h1".into()];
     let mut harness = Harness::new(config(TANK, &["tank"]));
     harness.until("the pool runs", |harness| harness.is_on("tank", "h0"));
@@ -593,4 +592,13 @@ fn a_missed_stop_that_a_merge_applies_raises_an_alert() {
     let harness = after_merge(None, Command::Stop { target: "tank".to_owned() }, None);
     let alerts = format!("{:?}", harness.status().alerts);
     assert!(alerts.contains("tank is stopped, because an earlier stop"), "{alerts}");
+}
+
+#[test]
+fn a_site_shutdown_does_not_renew_a_stop_whose_end_the_manager_has_missed() {
+    let (stop, start) =
+        (Command::Stop { target: "base".to_owned() }, Command::Start { target: "base".to_owned() });
+    let order = Box::new(JobOrder::ShutDownSite { except: vec!["h0".into(), "h1".into()] });
+    let harness = after_merge(Some(stop), start, Some(Command::Jobs { order, config: None }));
+    assert!(!harness.engine.state().groups.get("base").is_some_and(|flags| flags.stopped));
 }
