@@ -154,7 +154,7 @@ mod tests {
         let common = after(&State::default(), 1, 10, &[]);
         let copy = State { detached: true, ..after(&common, 2, 11, &[stop("ost1")]) };
         let state = restored(&after(&common, 1, 12, &[stop("ost0")]), copy);
-        let doubt = "\tfound-mounted\tost0".into();
-        assert_eq!((state.stopped, state.went_back), ([doubt, "ost0".into(), "ost1".into()].into(), None));
+        let stops = ["\tfound-mounted\tost0", "\tfound-mounted\tost1", "ost0", "ost1"].map(Into::into);
+        assert_eq!((state.stopped, state.went_back), (stops.into(), None));
     }
 }

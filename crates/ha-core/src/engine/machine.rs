@@ -69,11 +69,11 @@ impl Engine {
     /// Like [`Self::new`], if the previous process is known to have had another configuration.
     pub fn after_change(now: Now, start: Start, old_config: Option<&Config>, effects: &mut Effects) -> Self {
         let new_manager = start.new_manager;
+        let epoch = Epoch(start.state.epoch.0.saturating_add(1));
         let mut engine = Self::idle(now, start, Resources::default());
 
         // A manager that runs without etcd, from a copy of the state in etcd, continues under a new id.
         engine.detach_if_copy_of_etcd(new_manager);
-        let epoch = Epoch(engine.state.epoch.0.saturating_add(1));
         engine.begin_epoch(epoch);
         engine.resume_clock(now);
         let mode = if engine.leadership.manages() { "manage mode" } else { "observe mode" };

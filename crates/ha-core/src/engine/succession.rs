@@ -5,17 +5,13 @@
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::EventKind;
-use coordinatool_ha_api::ids::{BootId, Epoch, HostId, ManagerId};
+use coordinatool_ha_api::ids::{BootId, HostId, ManagerId};
 use coordinatool_ha_model::protocol::Welcome;
 use coordinatool_ha_model::state::record::Watchdog;
 use coordinatool_ha_model::state::{Position, Record};
 
 use super::machine::Engine;
 use super::timers::Timer;
-
-/// The local copy can lack the latest leaders. Epochs order the decisions when the manager attaches again, so its own
-/// must be higher than theirs, even before it has reached an agent.
-const EPOCHS_SKIPPED_AT_DETACH: u64 = 100_000;
 
 impl Engine {
     /// Returns true if this manager has lost every host that it had reached, and none of them is proven off.
@@ -41,7 +37,7 @@ impl Engine {
 
         let position = Position { batch: last.batch.saturating_add(1), run: self.leadership.run() };
         self.leadership.detach(identity);
-        self.begin_epoch(Epoch(self.state.epoch.0.saturating_add(EPOCHS_SKIPPED_AT_DETACH)));
+        self.begin_epoch(self.state.epoch);
         self.state.record(Record::Batch { position, detached: true });
     }
 

@@ -15,13 +15,13 @@ use coordinatool_ha_model::config::{Config, Resource, with_ancestors};
 use coordinatool_ha_model::jobs::job::{Job, JobGoal};
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::jobs::plan;
-use coordinatool_ha_model::state::{Record, State};
+use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::storage::{StorageName, is_target_or_pool};
 
 use super::machine::Engine;
 use super::parts::resources::DefinitionId;
 use super::view::View;
-use super::view::marks::{Mark, stopped_names};
+use super::view::marks::Mark;
 
 /// Why a stop is probably unintended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,18 +37,6 @@ impl StopDoubt {
 
     pub(crate) fn mark(self, target: &ResourceId) -> Mark {
         Mark::UnintendedStop { target: target.clone(), doubt: self }
-    }
-}
-
-/// Adds the later decisions of `older` to `newer`. A stop among them is doubtful, because operators have seen its target
-/// run since.
-pub(crate) fn merge_decisions(newer: &mut State, older: &State) {
-    let before: BTreeSet<_> = stopped_names(newer).collect();
-    newer.adopt_later_decisions(older);
-
-    let after: BTreeSet<_> = stopped_names(newer).collect();
-    for name in after.difference(&before) {
-        newer.apply(&StopDoubt::FoundMounted.mark(name).addition());
     }
 }
 

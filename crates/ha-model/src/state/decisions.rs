@@ -181,6 +181,27 @@ impl State {
     }
 }
 
+/// Adds to `state` what keeps the manager from acting in `other`: unmanaged groups, and periods of maintenance.
+pub fn keep_restraints(state: &mut State, other: &State) {
+    let later =
+        |state: &State, ours: Option<i64>, theirs| ours.max(state.deadline_on_own_clock(other, theirs));
+
+    for (group, theirs) in &other.groups {
+        let mut flags = state.groups.get(group).cloned().unwrap_or_default();
+        flags.unmanaged |= theirs.unmanaged;
+        flags.maintenance_until = later(state, flags.maintenance_until, theirs.maintenance_until);
+        state.apply(&Record::GroupFlags { group: group.clone(), flags });
+    }
+    for (host, theirs) in &other.hosts {
+        let mut flags = state.hosts.get(host).cloned().unwrap_or_default();
+        flags.maintenance_until = later(state, flags.maintenance_until, theirs.maintenance_until);
+        state.apply(&Record::HostFlags { host: host.clone(), flags });
+    }
+    state.apply(&Record::Maintenance {
+        until: later(state, state.maintenance_until, other.maintenance_until),
+    });
+}
+
 #[cfg(test)]
 mod tests {
     use coordinatool_ha_api::ids::ManagerId;

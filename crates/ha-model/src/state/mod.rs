@@ -13,6 +13,7 @@ pub mod record;
 
 pub use absent_hosts::{AbsentHost, ReplacedManager};
 pub use decisions::DecisionVersions;
+pub use decisions::keep_restraints;
 pub use distrust::{DeviceDistrust, WrongMachine, device_distrust, wrong_machines};
 pub use event_details::EventDetails;
 pub use fences::FenceAction;

@@ -146,11 +146,3 @@ fn a_stored_takeover_covers_only_the_replaced_manager_before_the_takeover() {
         until_state(&mut harness, "h1", expected);
     }
 }
-
-#[test]
-fn a_detached_manager_has_a_later_epoch_than_the_leaders_that_it_has_missed() {
-    let mut harness = Harness::at_home(pair());
-    let missed_epoch = harness.engine.state().epoch.0 + 1000;
-    detach(&mut harness);
-    assert!(harness.engine.state().epoch.0 > missed_epoch);
-}
