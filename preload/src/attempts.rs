@@ -28,6 +28,8 @@ pub(crate) struct Attempt {
     pub began_at: Mono,
     /// For a restore, the file's release when the attempt began.
     pub release: Release,
+    /// For an archive, the errno of the check of its archive id when the attempt began, or 0.
+    pub archive_id_errno: i32,
     /// The copytool that runs the attempt.
     pub handle: &'static Handle,
 }
@@ -52,6 +54,7 @@ struct Node {
     pid: AtomicI32,
     began_at: AtomicU64,
     release: AtomicU64,
+    archive_id_errno: AtomicI32,
     handle: AtomicPtr<Handle>,
     next: *mut Node,
 }
@@ -87,6 +90,7 @@ impl Node {
         self.pid.store(attempt.pid, Ordering::Relaxed);
         self.began_at.store(attempt.began_at.0, Ordering::Relaxed);
         self.release.store(attempt.release.0, Ordering::Relaxed);
+        self.archive_id_errno.store(attempt.archive_id_errno, Ordering::Relaxed);
         self.handle.store(ptr::from_ref(attempt.handle).cast_mut(), Ordering::Relaxed);
     }
 
@@ -102,6 +106,7 @@ impl Node {
             pid: self.pid.load(Ordering::Relaxed),
             began_at: Mono(self.began_at.load(Ordering::Relaxed)),
             release: Release(self.release.load(Ordering::Relaxed)),
+            archive_id_errno: self.archive_id_errno.load(Ordering::Relaxed),
             handle,
         })
     }
@@ -152,6 +157,7 @@ fn add_claimed_node(bucket: &'static AtomicPtr<Node>) -> &'static Node {
         pid: AtomicI32::new(0),
         began_at: AtomicU64::new(0),
         release: AtomicU64::new(0),
+        archive_id_errno: AtomicI32::new(0),
         handle: AtomicPtr::new(ptr::null_mut()),
         next: ptr::null_mut(),
     }));

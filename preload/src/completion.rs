@@ -55,10 +55,17 @@ pub(crate) unsafe fn end(
         0 => check_success(attempt),
         errval => errval,
     };
-    if is_success && errval == 0 && attempt.action == abi::HSMA_ARCHIVE {
+
+    // To a quick request, a change of the archive id is the same as one just after its end. This saves an RPC.
+    if is_success
+        && errval == 0
+        && attempt.action == abi::HSMA_ARCHIVE
+        && guards::may_have_lost_cookie(attempt)
+    {
         // SAFETY: `hcp` comes from the real begin and has not been freed.
-        errval = guards::end_archive(attempt, unsafe { data_file(hcp) });
+        errval = guards::check_archive_id(attempt, unsafe { data_file(hcp) });
     }
+
     let sync_result = if errval == 0 { volatile.as_ref().map(sync_restored_data) } else { None };
     errval = sync_result.unwrap_or(errval);
     if let (Some(volatile), 0) = (&volatile, errval)
@@ -135,6 +142,7 @@ fn check_success(attempt: &Attempt) -> c_int {
         // A cancel shares its cookie with the cancelled request, so the MDT would treat a successful
         // cancel as that request's success. It would then mark a file as archived that has no copy.
         abi::HSMA_CANCEL => libc::ECANCELED,
+        abi::HSMA_ARCHIVE if attempt.archive_id_errno != 0 => attempt.archive_id_errno,
         abi::HSMA_ARCHIVE if handle.has_lost_archive() => libc::ENODEV,
         abi::HSMA_ARCHIVE => handle.sync_copy(key.fid).err().unwrap_or(0),
         abi::HSMA_RESTORE if handle.has_lost_archive() => libc::ENOENT,
@@ -166,7 +174,7 @@ fn end_remove(attempt: &Attempt, errval: c_int) {
 /// # Safety
 ///
 /// `hcp` must be a live action from the real begin.
-unsafe fn data_file(hcp: *const Hcp) -> Option<File> {
+pub(crate) unsafe fn data_file(hcp: *const Hcp) -> Option<File> {
     // SAFETY: the caller passes a live action.
     let fd = unsafe { real::action_fd()?(hcp) };
     // SAFETY: liblustreapi returns a duplicate, which its caller has to close.

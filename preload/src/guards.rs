@@ -123,7 +123,7 @@ fn requested_archive_id(attempt: &Attempt) -> u32 {
 }
 
 /// Returns 0 if this ARCHIVE may succeed, or else the errno to report. `file` is the one that it has read.
-pub(crate) fn end_archive(attempt: &Attempt, file: Option<File>) -> c_int {
+pub(crate) fn check_archive_id(attempt: &Attempt, file: Option<File>) -> c_int {
     let Some(file) = file else { return 0 };
     let Err(error) = guards::confirm_archive_id(&file, requested_archive_id(attempt)) else { return 0 };
     log::line(Level::Error, &format!("archive of {} failed: {error}", attempt.key.fid));

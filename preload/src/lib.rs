@@ -318,6 +318,7 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
             pid: clock::pid(),
             began_at: clock::now(),
             release: Release::default(),
+            archive_id_errno: 0,
             handle,
         };
         if handle.is_unregistered() {
@@ -359,6 +360,11 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         }
         if attempt.action == abi::HSMA_RESTORE && !is_error && rc < 0 {
             return completion::fail_begin_of_restore(&attempt, -rc);
+        }
+        if rc == 0 && attempt.action == abi::HSMA_ARCHIVE && !is_error {
+            // SAFETY: the real begin succeeded, so it has stored an action handle in `*phcp`.
+            attempt.archive_id_errno =
+                guards::check_archive_id(&attempt, unsafe { completion::data_file(*phcp) });
         }
         if rc == 0 {
             // SAFETY: the real begin succeeded, so it has stored an action handle in `*phcp`.

@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use coordinatool_mover_link::guards::MIN_COOKIE_REUSE_TIME;
 use harness::native_mover::{archive, native};
 use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed};
 use lustreapi_sys::abi::{HS_EXISTS, HS_RELEASED};
@@ -20,7 +21,7 @@ fn check_is_not_archived(bed: &Testbed, daemon: &Daemon<'_>, file: &FileSet<'_>)
 }
 
 #[test]
-fn the_library_fails_the_request() {
+fn the_library_fails_a_request_that_was_running() {
     let bed = Testbed::start("redirect-library");
     let daemon = Daemon::start(&bed, &Settings::new());
     let gate = Gate::open_for_all(&bed, "1");
@@ -31,23 +32,36 @@ fn the_library_fails_the_request() {
     file.archive(&Request::archive(1));
     bed.wait("the archive has begun", || mover.count_steps("begun", "ARCHIVE") == 1);
     redirect(&bed, &file);
+
+    // The library checks a quick request only when it begins.
+    std::thread::sleep(MIN_COOKIE_REUSE_TIME);
     gate.open();
 
     check_is_not_archived(&bed, &daemon, &file);
 }
 
-#[test]
-fn the_mover_fails_a_request_that_was_waiting() {
-    let bed = Testbed::start("redirect-waiting");
-    let daemon = Daemon::start(&bed, &Settings::new());
-    let file = FileSet::create(&bed, 0..1);
+fn check_waiting_request_fails(bed: &Testbed, mover: MoverSettings) {
+    let daemon = Daemon::start(bed, &Settings::new());
+    let file = FileSet::create(bed, 0..1);
 
     file.archive(&Request::archive(1));
     daemon.wait_known(1);
-    redirect(&bed, &file);
-    let _mover = native(&bed, "native").start(&bed);
+    redirect(bed, &file);
+    let _mover = mover.start(bed);
 
-    check_is_not_archived(&bed, &daemon, &file);
+    check_is_not_archived(bed, &daemon, &file);
+}
+
+#[test]
+fn the_library_fails_a_request_that_was_waiting() {
+    let bed = Testbed::start("redirect-waiting-library");
+    check_waiting_request_fails(&bed, MoverSettings::new(&bed, "a", 1));
+}
+
+#[test]
+fn the_mover_fails_a_request_that_was_waiting() {
+    let bed = Testbed::start("redirect-waiting");
+    check_waiting_request_fails(&bed, native(&bed, "native"));
 }
 
 #[test]
