@@ -88,10 +88,10 @@ fn a_full_etcd_raises_an_alert_and_stops_no_resource() {
     while etcd.database_bytes() < 1_600_000 {
         fill().unwrap();
     }
-    let status = cluster.wait("an alert reports that half of the quota is used", |status| {
+    cluster.wait("an alert reports that half of the quota is used", |status| {
         status.has_alert("cluster", AlertKind::EtcdWarning)
+            && status.alert_texts("cluster").contains("of its quota")
     });
-    assert!(status.alert_texts("cluster").contains("of its quota"), "{:?}", status.alerts);
     while fill().is_ok() {}
     let before = starts_and_stops(cluster);
     cluster.stop_by_hand("g1c");
