@@ -40,8 +40,7 @@ pub(crate) unsafe fn end(
     let hcp = unsafe { *phcp };
     let _call = handle.enter();
 
-    let is_success = errval == 0 && !handle.is_unregistered();
-    let is_restored = is_success && attempt.action == abi::HSMA_RESTORE;
+    let is_restored = errval == 0 && !handle.is_unregistered() && attempt.action == abi::HSMA_RESTORE;
     // SAFETY: `hcp` comes from the real begin and has not been freed.
     let volatile = if is_restored { unsafe { data_file(hcp) } } else { None };
     let released = if is_restored { guards::open(attempt) } else { Ok(None) };
@@ -52,20 +51,10 @@ pub(crate) unsafe fn end(
 
     let mut errval = match errval {
         0 if has_wrong_size => libc::EBADMSG,
-        0 => check_success(attempt),
+        // SAFETY: `hcp` comes from the real begin and has not been freed.
+        0 => unsafe { check_success(attempt, hcp) },
         errval => errval,
     };
-
-    // To a quick request, a change of the archive id is the same as one just after its end. This saves an RPC.
-    if is_success
-        && errval == 0
-        && attempt.action == abi::HSMA_ARCHIVE
-        && guards::may_have_lost_cookie(attempt)
-    {
-        // SAFETY: `hcp` comes from the real begin and has not been freed.
-        errval = guards::check_archive_id(attempt, unsafe { data_file(hcp) });
-    }
-
     let sync_result = if errval == 0 { volatile.as_ref().map(sync_restored_data) } else { None };
     errval = sync_result.unwrap_or(errval);
     if let (Some(volatile), 0) = (&volatile, errval)
@@ -136,7 +125,11 @@ pub(crate) unsafe fn end(
 }
 
 /// Returns 0 if the success that a copytool has reported is valid, or else the errno to report in its place.
-fn check_success(attempt: &Attempt) -> c_int {
+///
+/// # Safety
+///
+/// `hcp` must be the live action handle of `attempt`.
+unsafe fn check_success(attempt: &Attempt, hcp: *const Hcp) -> c_int {
     let Attempt { key, handle, action, .. } = *attempt;
     match action {
         // A cancel shares its cookie with the cancelled request, so the MDT would treat a successful
@@ -144,7 +137,13 @@ fn check_success(attempt: &Attempt) -> c_int {
         abi::HSMA_CANCEL => libc::ECANCELED,
         abi::HSMA_ARCHIVE if attempt.archive_id_errno != 0 => attempt.archive_id_errno,
         abi::HSMA_ARCHIVE if handle.has_lost_archive() => libc::ENODEV,
-        abi::HSMA_ARCHIVE => handle.sync_copy(key.fid).err().unwrap_or(0),
+        abi::HSMA_ARCHIVE => match handle.sync_copy(key.fid) {
+            Err(errno) => errno,
+            // To a quick request, a change of the archive id is the same as one just after its end. This saves an RPC.
+            Ok(()) if handle.is_unregistered() || !guards::may_have_lost_cookie(attempt) => 0,
+            // SAFETY: the caller passes a live action.
+            Ok(()) => guards::check_archive_id(attempt, unsafe { data_file(hcp) }),
+        },
         abi::HSMA_RESTORE if handle.has_lost_archive() => libc::ENOENT,
         _ => 0,
     }

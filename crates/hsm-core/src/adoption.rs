@@ -245,10 +245,13 @@ impl AdoptionRule {
         self.archive_ids.is_empty() || self.archive_ids.contains(&archive_id)
     }
 
+    /// Returns whether a client UUID belongs neither to this daemon nor to a predecessor.
+    pub(crate) fn is_foreign(&self, uuid: &str) -> bool {
+        self.own_uuid.as_deref() != Some(uuid) && !self.predecessors.contains_key(uuid)
+    }
+
     pub(crate) fn has_foreign_copytool(&self, copytools: &Copytools) -> bool {
-        let is_foreign =
-            |uuid: &str| self.own_uuid.as_deref() != Some(uuid) && !self.predecessors.contains_key(uuid);
-        !self.seen.other_copytools.is_empty() || copytools.uuids().any(is_foreign)
+        !self.seen.other_copytools.is_empty() || copytools.uuids().any(|uuid| self.is_foreign(uuid))
     }
 
     /// Checks the assumptions of [`Self::apply`] against the complete listing. After an error, the listing

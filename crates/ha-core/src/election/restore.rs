@@ -73,10 +73,8 @@ fn join(mut newer: State, older: State) -> State {
     }
     newer.last_command = newer.last_command.max(older.last_command);
 
-    let has_diverged = match older.lineage.last() {
-        Some(last) => !newer.lineage.contains(last),
-        None => !older.candidates.is_empty(),
-    };
+    let has_unknown_history = older.lineage.last().is_none() && !older.candidates.is_empty();
+    let has_diverged = has_unknown_history || newer.lineage.lacks_last_of(&older.lineage);
     for (identity, hosts) in older.candidates {
         let known = newer.candidates.entry(identity).or_default();
         for (host, candidate) in hosts {

@@ -18,7 +18,7 @@ pub(crate) fn merge_decisions(newer: &mut State, older: &State) {
     newer.adopt_later_decisions(older);
 
     let mut doubtful: BTreeSet<_> = stopped_names(newer).collect();
-    if before.detached && older.lineage.last().is_some_and(|last| !before.lineage.contains(last)) {
+    if before.detached && before.lineage.lacks_last_of(&older.lineage) {
         keep_restraints(newer, &before);
         keep_restraints(newer, older);
     } else {

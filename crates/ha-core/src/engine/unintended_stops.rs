@@ -1,8 +1,8 @@
 //! Finds targets that are kept stopped although their administrator probably expects them to run.
 //!
 //! A stop by an operator raises no alert. But a command can fail before it lifts the stop, or skip a target that the
-//! configuration has lost. A restored backup or a merge of two states can bring an old stop back, and a reload can extend a stop to another
-//! target.
+//! configuration has lost. A restored backup or a merge of two states can bring an old stop back, and a reload can
+//! extend a stop to another target.
 //!
 //! The manager still applies such a stop, because a start could disturb a repair. It raises an alert until an
 //! operator starts the target or repeats the stop.
@@ -70,7 +70,8 @@ impl View<'_> {
         let cause = match self.stop_doubts(target).next()? {
             StopDoubt::StartMissed => "a command has ended without starting it (see `ctool job list`)",
             StopDoubt::FoundMounted => {
-                "an earlier stop is still in force, although it was mounted or reconfigured since"
+                "an earlier stop is still in force, although it may be outdated after a mount, a reload or a \
+                 merge of two managers' states"
             }
         };
         Some(format!(

@@ -41,6 +41,11 @@ impl Lineage {
         forgotten || self.0.iter().any(|last| last.run == position.run && last.batch >= position.batch)
     }
 
+    /// Returns whether `other` ends with a batch that is not part of this history.
+    pub fn lacks_last_of(&self, other: &Self) -> bool {
+        other.last().is_some_and(|last| !self.contains(last))
+    }
+
     /// Returns true if both lineages have batches of the same leader, and therefore a common history.
     pub fn shares_a_leader_with(&self, other: &Self) -> bool {
         self.0.iter().any(|ours| other.0.iter().any(|theirs| ours.run == theirs.run))

@@ -59,13 +59,12 @@ impl ForeignRestores {
         now: Mono,
     ) -> Option<ForeignRestore> {
         let previous = std::mem::take(&mut self.0);
-        let own_uuid = rule.own_uuid.as_ref()?;
+
+        // A daemon that does not know its own UUID would report its own restores.
+        rule.own_uuid.as_ref()?;
 
         let mut lasting = None;
-        for (uuid, by_archive) in listed.0 {
-            if uuid == *own_uuid || rule.predecessors.contains_key(&uuid) {
-                continue;
-            }
+        for (uuid, by_archive) in listed.0.into_iter().filter(|(uuid, _)| rule.is_foreign(uuid)) {
             for (_, key) in by_archive.into_iter().filter(|(archive_id, _)| rule.serves(*archive_id)) {
                 let since = previous.get(&key).copied().unwrap_or(now);
                 self.0.insert(key, since);
