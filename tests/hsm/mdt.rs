@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
+use coordinatool_mover_link::guards::MIN_COOKIE_REUSE_TIME;
 use harness::ledger::{Entry, Status};
 use harness::{
     Control, Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Signal, Testbed,
@@ -88,7 +90,17 @@ fn long_queued_or_running_requests_do_not_time_out() {
 /// Their calls fail with EIO. The C version abandons such an archive.
 #[test]
 fn archives_interrupted_by_an_eviction_complete() {
-    let bed = TestbedSettings::new("mdt-evicts").start();
+    check_archives_survive_an_eviction("mdt-evicts", Duration::ZERO);
+}
+
+/// The library checks the file of a slow archive before the completion, so the eviction fails that call instead.
+#[test]
+fn slow_archives_interrupted_by_an_eviction_complete() {
+    check_archives_survive_an_eviction("mdt-evicts-slow", MIN_COOKIE_REUSE_TIME);
+}
+
+fn check_archives_survive_an_eviction(name: &str, copy_time: Duration) {
+    let bed = TestbedSettings::new(name).start();
     let daemon = Daemon::start(&bed, &keepalive_settings(&bed));
     let gate = Gate::closed_for_all(&bed, "1");
     let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).argument("--no-progress").start(&bed);
@@ -96,22 +108,26 @@ fn archives_interrupted_by_an_eviction_complete() {
     let files = FileSet::create(&bed, 0..3);
     files.archive(&Request::archive(1));
     bed.wait("the archives have begun", || mover.count_steps("begun", "ARCHIVE") == 3);
+    std::thread::sleep(copy_time);
+
     let client = bed.lustre().client();
-    let calls = |name: &str| client.calls().unwrap().iter().filter(|call| call.name == name).count();
     for index in 0..2 {
         client.command(&Control::StopMdt { index }, &[]).unwrap();
     }
     gate.open();
     bed.wait("the completions are blocked on their MDTs", || client.status().unwrap().blocked_calls >= 3);
-    assert_eq!(calls("COPY_END"), 0);
+    assert!(client.calls().unwrap().iter().all(|call| call.name != "COPY_END"));
+
+    let failed_calls = || client.calls().unwrap().iter().filter(|call| call.result == -libc::EIO).count();
     let clients = client.status().unwrap().clients;
     let mount = bed.mount(1).display().to_string();
     let uuid = &clients.iter().find(|client| client.mount.as_ref() == Some(&mount)).unwrap().uuid;
     client.command(&Control::Evict { uuid: uuid.clone(), mdt: None }, &[]).unwrap();
-    bed.wait("the mover's completions have failed", || calls("COPY_END") >= 3);
+    bed.wait("the mover's completions have failed", || failed_calls() >= 3);
     for index in 0..2 {
         client.command(&Control::StartMdt { index }, &[]).unwrap();
     }
+
     files.wait_archived();
     daemon.wait_known(0);
 }
