@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
-use coordinatool_hsm_protocol::copytools::MAX_UUID_BYTES;
+use coordinatool_hsm_protocol::copytools::{Copytools, MAX_UUID_BYTES};
 use coordinatool_hsm_protocol::reconcile::Listed;
 use lustreapi_sys::Fid;
 
@@ -56,6 +56,7 @@ impl ForeignRestores {
         &mut self,
         listed: OldestRestores,
         rule: &AdoptionRule,
+        copytools: &Copytools,
         now: Mono,
     ) -> Option<ForeignRestore> {
         let previous = std::mem::take(&mut self.0);
@@ -64,7 +65,12 @@ impl ForeignRestores {
         rule.own_uuid.as_ref()?;
 
         let mut lasting = None;
-        for (uuid, by_archive) in listed.0.into_iter().filter(|(uuid, _)| rule.is_foreign(uuid)) {
+        for (uuid, by_archive) in listed.0 {
+            // The daemon adopts the requests of a copytool that is no longer registered, such as the active daemon before a
+            // takeover. The MDT keeps listing them under that copytool's UUID.
+            if !rule.is_foreign(&uuid) || copytools.is_absent(&uuid) {
+                continue;
+            }
             for (_, key) in by_archive.into_iter().filter(|(archive_id, _)| rule.serves(*archive_id)) {
                 let since = previous.get(&key).copied().unwrap_or(now);
                 self.0.insert(key, since);

@@ -214,7 +214,7 @@ impl ForgottenRequests {
             restores: Vec::new(),
             has_unconfirmed_suspects: false,
             log,
-            foreign_restore: self.foreign_restores.update(search.oldest_restores, rule, now),
+            foreign_restore: self.foreign_restores.update(search.oldest_restores, rule, copytools, now),
         };
 
         // The coordinator runs an adopted archive if the MDT turns out to know it, although another copytool may

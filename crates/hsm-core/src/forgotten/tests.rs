@@ -272,10 +272,16 @@ fn only_a_lasting_restore_of_a_served_archive_counts_as_foreign() {
         ("archive request", of("stray", Archive, 1, 1), of("stray", Archive, 1, 1), false),
         ("other archive", of("stray", Restore, 1, 2), of("stray", Restore, 1, 2), false),
     ] {
+        // Without a registration, the daemon has adopted the restore.
         let mut daemon = Daemon::new();
         daemon.rule.archive_ids = vec![1];
-        assert_eq!(daemon.search(0, &[first]).foreign_restore, None, "{name}");
-        assert_eq!(daemon.search(30, &[second]).foreign_restore.is_some(), is_reported, "{name}");
+        let (first, second) = ([first], [second]);
+        assert_eq!(daemon.search(0, &first).foreign_restore, None, "{name}");
+        assert_eq!(daemon.search(30, &second).foreign_restore, None, "{name}");
+
+        daemon.copytools.add("stray", 0);
+        assert_eq!(daemon.search(40, &first).foreign_restore, None, "{name}");
+        assert_eq!(daemon.search(50, &second).foreign_restore.is_some(), is_reported, "{name}");
         assert_eq!(daemon.search(60, &[]).foreign_restore, None, "{name}");
     }
 }
