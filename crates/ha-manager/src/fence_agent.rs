@@ -179,10 +179,11 @@ impl FenceAgent<'_> {
             // A failed fence agent can exit with the same code that means "off". So accept "off" only if the
             // output reports it too.
             if run.status.code() == Some(STATUS_OFF) {
-                if reports_off(&run.output) || reports_off(&run.errors) {
+                let endings = [&run.output, &run.errors].map(Ending::of);
+                if endings.contains(&Ending::StatesOff) {
                     return DeviceAnswer::Off;
                 }
-                if is_blank(&run.output) && is_blank(&run.errors) {
+                if endings.contains(&Ending::MentionsOff) || endings == [Ending::Blank; 2] {
                     return DeviceAnswer::OffWithoutWord;
                 }
             }
@@ -251,17 +252,32 @@ impl FenceAgent<'_> {
     }
 }
 
-/// Returns whether the last line of the output ends in the word "off", as in `Status: OFF` or `h1 is off`.
-/// Usage texts contain the word only in the middle of a line.
-fn reports_off(output: &Output) -> bool {
-    let text = output.text();
-    let line = text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
-    let word = line.rsplit(|letter: char| !letter.is_ascii_alphanumeric()).find(|word| !word.is_empty());
-    word.is_some_and(|word| word.eq_ignore_ascii_case("off"))
+/// What the last line of a fence agent's output says about the power.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    /// `Status: OFF`, `h1 is off`, or only `off`.
+    StatesOff,
+    /// Any other line that ends in "off". It can be an error, such as `cannot switch off` or `usage: on|off`.
+    MentionsOff,
+    Blank,
+    Other,
 }
 
-fn is_blank(output: &Output) -> bool {
-    output.text().trim().is_empty()
+impl Ending {
+    fn of(output: &Output) -> Self {
+        let text = output.text().to_ascii_lowercase();
+        let Some(line) = text.lines().rfind(|line| !line.trim().is_empty()) else { return Self::Blank };
+        let words: Vec<&str> = line
+            .split(|letter: char| !letter.is_ascii_alphanumeric())
+            .filter(|word| !word.is_empty())
+            .collect();
+
+        match words[..] {
+            ["off"] | ["status", "off"] | [.., "is", "off"] => Self::StatesOff,
+            [.., "off"] => Self::MentionsOff,
+            _ => Self::Other,
+        }
+    }
 }
 
 /// Describes a failed run: its exit status and its last output line, with secrets removed.

@@ -57,7 +57,10 @@ fn exit_codes_follow_the_fence_agent_api() {
     for (script, answer) in [
         ("echo 'Status: OFF'; exit 2", DeviceAnswer::Off),
         ("echo 'Chassis Power is off' >&2; exit 2", DeviceAnswer::Off),
+        ("echo off; exit 2", DeviceAnswer::Off),
         ("exit 2", DeviceAnswer::OffWithoutWord),
+        ("echo 'error: could not switch off' >&2; exit 2", DeviceAnswer::OffWithoutWord),
+        ("echo 'usage: fence_word on|status|off'; exit 2", DeviceAnswer::OffWithoutWord),
         (
             "echo 'usage: fence_word [-o on|off|status]' >&2; exit 2",
             failed("exit code 2: usage: fence_word [-o on|off|status]"),

@@ -644,7 +644,7 @@ fn describe_answer(answer: &DeviceAnswer) -> String {
         DeviceAnswer::Done => "done".to_owned(),
         DeviceAnswer::On => "on".to_owned(),
         DeviceAnswer::Off => "off".to_owned(),
-        DeviceAnswer::OffWithoutWord => "exit code 2 with no output".to_owned(),
+        DeviceAnswer::OffWithoutWord => "exit code 2 without `Status: OFF`".to_owned(),
         DeviceAnswer::Unsupported => "not supported".to_owned(),
         DeviceAnswer::Failed(text) if text.is_empty() => "failed".to_owned(),
         DeviceAnswer::Failed(text) => {

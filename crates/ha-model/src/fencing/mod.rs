@@ -36,9 +36,9 @@ pub enum DeviceAnswer {
     Done,
     /// `status` reported "on" (exit code 0).
     On,
-    /// `status` exited with 2, and also printed "off".
+    /// `status` exited with 2, and also stated that the host is off.
     Off,
-    /// `status` exited with 2 but did not print "off". This is doubtful: a failure can exit with 2 too, and
+    /// `status` exited with 2 but did not state that. This is doubtful: a failure can exit with 2 too, and
     /// all agents of the fence-agents project print `Status: OFF`. So this answer counts as "off" only if the
     /// device has reported the host as "on" before, and as a proof only after a successful `off`.
     OffWithoutWord,

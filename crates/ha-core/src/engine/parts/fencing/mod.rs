@@ -137,7 +137,10 @@ impl Fencing {
             CallOrigin::Power(host, _) => self.runs.get(host).map(|run| &run.attempt().procedure),
             CallOrigin::Check(..) | CallOrigin::Identify(..) => None,
         };
-        let lacks_switch = matches!(procedure, Some(AttemptProcedure::Change(change)) if change.would_prove_off_without_switch());
+        let lacks_switch = match procedure {
+            Some(AttemptProcedure::Change(change)) => change.would_prove_off_without_switch(),
+            _ => false,
+        };
         self.reported_on.contains(caller.host()) && (has_off_proof || !lacks_switch)
     }
 
