@@ -12,19 +12,21 @@ use super::view::marks::stopped_names;
 ///
 /// If a detached manager has missed records, epochs do not show reliably which decision is the later one: leaders with
 /// lower or higher epochs can have acted before, during or after the detachment. The manager then keeps every
-/// restraint of either state, because an operator may be using those disks, and every stop is doubtful.
+/// restraint of either state and its own stops, because an operator may be using those disks, and every stop is doubtful.
 pub(crate) fn merge_decisions(newer: &mut State, older: &State) {
     let before = newer.clone();
     newer.adopt_later_decisions(older);
 
-    let mut doubtful: BTreeSet<_> = stopped_names(newer).collect();
+    let mut certain = BTreeSet::new();
     if before.detached && before.lineage.lacks_last_of(&older.lineage) {
         keep_restraints(newer, &before);
         keep_restraints(newer, older);
+        stopped_names(&before).for_each(|name| newer.adopt_stop(name.as_str(), &before));
     } else {
-        stopped_names(&before).for_each(|name| _ = doubtful.remove(&name));
+        certain.extend(stopped_names(&before));
     }
 
+    let doubtful: Vec<_> = stopped_names(newer).filter(|name| !certain.contains(name)).collect();
     for name in doubtful.iter().filter(|name| !before.retired.contains(name.as_str())) {
         newer.apply(&StopDoubt::FoundMounted.mark(name).addition());
     }
@@ -84,5 +86,26 @@ mod tests {
 
         assert_eq!(attached(detached.clone(), &common), (stopped.clone(), false));
         assert_eq!(attached(detached, &continued(&common, 2, false, &running)), (stopped, true));
+    }
+
+    #[test]
+    fn a_missed_start_with_a_higher_epoch_does_not_lift_a_stop_of_a_detached_manager() {
+        let (running, stopped) =
+            (GroupFlags::default(), GroupFlags { stopped: true, ..GroupFlags::default() });
+        let common = continued(&State::default(), 1, false, &running);
+        let mut detached = continued(&common, 2, true, &stopped);
+        let mut in_etcd = continued(&continued(&common, 3, false, &stopped), 3, false, &running);
+
+        let member = |stopped| Record::ResourceStopped { resource: "member".into(), stopped };
+        detached.apply(&member(true));
+        in_etcd.apply(&member(true));
+        in_etcd.apply(&member(false));
+
+        merge_decisions(&mut detached, &in_etcd);
+        for name in ["g", "member"] {
+            assert!(stopped_names(&detached).any(|stopped| stopped.as_str() == name), "{name}");
+            let doubt = StopDoubt::FoundMounted.mark(&name.into());
+            assert!(detached.stopped.contains(&doubt.stored_name()), "{name}");
+        }
     }
 }

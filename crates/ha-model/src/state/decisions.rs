@@ -118,6 +118,16 @@ impl State {
         }
     }
 
+    /// Copies the stop of a group or resource from `other`, whichever decision about it is the later one.
+    pub fn adopt_stop(&mut self, name: &str, other: &Self) {
+        if other.groups.get(name).is_some_and(|flags| flags.stopped) {
+            self.adopt(Decision::GroupStopped, name, other);
+        }
+        if other.stopped.contains(name) {
+            self.adopt(Decision::ResourceStopped, name, other);
+        }
+    }
+
     /// Copies one decision of an operator from the diverged state `other`, such as whether a group is
     /// stopped. The other decisions about the same `object` (a group, host or resource) stay as they are.
     fn adopt(&mut self, decision: Decision, object: &str, other: &Self) {
