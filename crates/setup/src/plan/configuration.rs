@@ -83,7 +83,8 @@ fn hsm_files(site: &Site, host: &str) -> Vec<File> {
     }
     if has(Role::Movers) && !has(Role::Hsm) {
         settings = mover_settings(site, host);
-    } else if has(Role::Policy) {
+    } else if has(Role::Movers) || has(Role::Policy) {
+        // Commands such as `coordinatool-mover --adopt` read this file, also if the mover's service has its own.
         settings.extend(destinations(site));
         if !has(Role::Hsm) {
             settings.extend(site.hsm.iter().cloned());

@@ -71,6 +71,16 @@ fn every_role_is_optional() {
     }
 }
 
+#[test]
+fn commands_find_the_archive_on_every_mover_host() {
+    let text = "hosts: {hsm: 'a,b', movers: 'b,c', managers: 'm[1-3]', mds: s}\nfencing: none\nmount: /m\narchive: /a";
+    for (host, has_archive) in [("a", false), ("b", true), ("c", true)] {
+        let bundle = bundle_of(text, host);
+        let file = bundle.files.iter().find(|file| file.path == configuration::HSM_FILE).unwrap();
+        assert_eq!(file.content.lines().any(|line| line == "destination 1 /a"), has_archive, "{host}");
+    }
+}
+
 /// Returns the services of the template's hosts that need a restart, and those that need only a reload.
 fn effects(changed: impl Fn(&str) -> Bundle) -> (Vec<Service>, Vec<Service>) {
     let mut restarted = BTreeSet::new();
