@@ -143,9 +143,13 @@ fn registration_text(predecessor: &Predecessor, has_listing_source: bool, fsname
             } else {
                 "are stuck until you reconcile"
             };
+
+            // An MDT drops an evicted copytool only when it selects it for a request, and it takes a load of -1 for "none
+            // selected yet" (`mdt_hsm_find_best_agent`).
             Some(format!(
                 "the previous daemon on {host} is still registered as a copytool; requests that the MDTs \
-                 send to it {effect}, and an MDT can hang while it sends to that daemon. {fix}"
+                 send to it {effect}, and an MDT can hang while it sends to that daemon. {fix}. If hsm.agents \
+                 then shows `current:-1` for it, it gets no requests, but stays listed until that MDT restarts"
             ))
         }
         Registration::RegisteredAgain => Some(format!(
