@@ -311,15 +311,21 @@ impl Mdt {
         }
     }
 
-    /// Deletes the failed REMOVE that a successful ARCHIVE makes obsolete, or the reverse.
-    pub(super) fn clear_opposite_failure(&mut self, (fid, kind, archive_id): Target, effects: &mut Effects) {
+    /// Deletes the file's other failed requests that a success makes obsolete.
+    pub(super) fn clear_obsolete_failures(&mut self, (fid, kind, archive_id): Target, effects: &mut Effects) {
         match kind {
             Kind::Archive => {
                 self.clear_failure((fid, Kind::Remove, archive_id), effects);
                 self.clear_failure((fid, Kind::Remove, 0), effects);
             }
             Kind::Remove => self.clear_failure((fid, Kind::Archive, archive_id), effects),
-            Kind::Restore => {}
+            // A restore from another archive has failed because the file had a wrong archive id.
+            Kind::Restore => {
+                let restores = self.failed.all.range((fid, kind, 0)..=(fid, kind, u32::MAX));
+                for target in restores.map(|(target, _)| *target).collect::<Vec<_>>() {
+                    self.clear_failure(target, effects);
+                }
+            }
         }
     }
 

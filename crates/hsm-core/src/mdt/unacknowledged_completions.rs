@@ -70,7 +70,7 @@ impl Mdt {
         let Completion { handle, mover, status } = completion;
         if status == SUCCESS {
             self.clear_failure(cx.table.target(handle), effects);
-            self.clear_opposite_failure(cx.table.target(handle), effects);
+            self.clear_obsolete_failures(cx.table.target(handle), effects);
             return AfterCompletion::Final;
         }
 

@@ -66,6 +66,24 @@ fn a_copy_is_lost_only_after_every_mover_has_tried() {
 }
 
 #[test]
+fn a_restore_from_another_archive_ends_the_report_of_a_lost_copy() {
+    let mut s = site(1);
+    for oid in [1, 2] {
+        let effects = s.lustre(vec![restore(oid, "")]);
+        let conn = taker(&mut s, &effects);
+        withhold(&mut s, conn, oid, ENOENT);
+        still_released(&mut s, key(oid));
+    }
+    assert_eq!(lost_and_unconfirmed(&s), (2, 0));
+
+    let effects = s.lustre(vec![ActionItem { archive_id: 2, ..item(Action::Restore, 1, 7, "") }]);
+    let conn = taker(&mut s, &effects);
+    s.done(conn, 7, 1, 0);
+    let failed: Vec<_> = s.core.dead_letters().iter().map(|failed| failed.key.fid).collect();
+    assert_eq!((failed, lost_and_unconfirmed(&s)), (vec![fid(2)], (1, 0)));
+}
+
+#[test]
 fn a_restore_that_the_mdt_has_forgotten_says_nothing_about_its_copy() {
     let mut s = site(1);
     s.lustre(vec![restore(1, "")]);
