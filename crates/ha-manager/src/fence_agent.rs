@@ -255,7 +255,7 @@ impl FenceAgent<'_> {
 /// What the last line of a fence agent's output says about the power.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Ending {
-    /// `Status: OFF`, `h1 is off`, or only `off`.
+    /// `Status: OFF`, `h1 is off`, ipmitool's `Chassis Power is off`, or only `off`.
     StatesOff,
     /// Any other line that ends in "off". It can be an error, such as `cannot switch off` or `usage: on|off`.
     MentionsOff,
@@ -273,7 +273,9 @@ impl Ending {
             .collect();
 
         match words[..] {
-            ["off"] | ["status", "off"] | [.., "is", "off"] => Self::StatesOff,
+            ["off"] | ["status", "off"] | [_, "is", "off"] | ["chassis", "power", "is", "off"] => {
+                Self::StatesOff
+            }
             [.., "off"] => Self::MentionsOff,
             _ => Self::Other,
         }

@@ -60,6 +60,7 @@ fn exit_codes_follow_the_fence_agent_api() {
         ("echo off; exit 2", DeviceAnswer::Off),
         ("exit 2", DeviceAnswer::OffWithoutWord),
         ("echo 'error: could not switch off' >&2; exit 2", DeviceAnswer::OffWithoutWord),
+        ("echo 'cannot tell whether h1 is off' >&2; exit 2", DeviceAnswer::OffWithoutWord),
         ("echo 'usage: fence_word on|status|off'; exit 2", DeviceAnswer::OffWithoutWord),
         (
             "echo 'usage: fence_word [-o on|off|status]' >&2; exit 2",
