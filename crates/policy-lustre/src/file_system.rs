@@ -281,6 +281,7 @@ impl Lustre {
         let dir_entry = self.inode(fid, info.attributes.file_type)?;
         let info = self.query_osts_if_inexact(info)?;
         let allocated_bytes = info.allocated_bytes;
+        let layout_generation_would_wrap = info.layout_generation_would_wrap;
         let mut attributes = self.full_attributes(&dir_entry, info)?;
         if attributes.project.is_none() && attributes.file_type == FileType::File {
             // Before Lustre 2.15, reading the project id needs a separate call. A failure of this call
@@ -294,7 +295,14 @@ impl Lustre {
                 xattrs.push((name.clone(), value));
             }
         }
-        Ok(Lookup::Found(Details { fid, attributes, paths, xattrs, allocated_bytes }))
+        Ok(Lookup::Found(Details {
+            fid,
+            attributes,
+            paths,
+            xattrs,
+            allocated_bytes,
+            layout_generation_would_wrap,
+        }))
     }
 }
 

@@ -201,6 +201,7 @@ impl Lustre {
                 paths,
                 xattrs,
                 allocated_bytes: info.allocated_bytes,
+                layout_generation_would_wrap: info.layout_generation_would_wrap,
             },
             parents,
             places,

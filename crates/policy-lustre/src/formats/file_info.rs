@@ -43,6 +43,7 @@ pub struct FileInfo {
     /// By the clock of the MDS. Lustre reports it from 2.14.
     pub birth_time: Option<Timestamp>,
     pub components: Vec<Component>,
+    pub layout_generation_would_wrap: bool,
 }
 
 impl FileInfo {
@@ -82,6 +83,7 @@ impl FileInfo {
             has_hsm_state: is_file && valid_fields & OBD_MD_TSTATE != 0,
             birth_time: time_at(statx, STX_BTIME).filter(|time| time.0 != 0),
             components: components.unwrap_or_default(),
+            layout_generation_would_wrap: is_file && layout::generation_would_wrap(layout_bytes),
         })
     }
 

@@ -167,6 +167,20 @@ fn file_info_matches_stat() {
 }
 
 #[test]
+fn only_the_last_two_generations_of_a_plain_layout_would_wrap() {
+    const GENERATION: std::ops::Range<usize> = 318..320;
+    let mut reply = capture("ioctl_replies/file-info");
+    for (generation, would_wrap) in [(0, false), (0xfffd, false), (0xfffe, true), (0xffff_u16, true)] {
+        reply[GENERATION].copy_from_slice(&generation.to_ne_bytes());
+        assert_eq!(FileInfo::parse(&reply).unwrap().layout_generation_would_wrap, would_wrap, "{generation}");
+    }
+
+    let mut composite = [0xff; 32];
+    composite[..4].copy_from_slice(&lustreapi_sys::abi::LOV_MAGIC_COMP_V1.to_ne_bytes());
+    assert!(!layout::generation_would_wrap(&composite));
+}
+
+#[test]
 fn statfs_matches_lfs_df() {
     let ost = statfs::parse(&capture("ioctl_replies/statfs")).unwrap();
     assert_eq!((ost.used_bytes >> 10, ost.available_bytes >> 10, ost.healthy), (1528, 1_786_172, true));

@@ -110,7 +110,7 @@ impl<H> Namespace<H> {
             attributes: inode.visible_attributes(),
             paths: if inode.hides_paths { None } else { Some(paths.collect()) },
             xattrs: present.map(|name| (name.clone(), b"yes".to_vec())).collect(),
-            allocated_bytes: None,
+            ..Details::default()
         }
     }
 
