@@ -17,18 +17,21 @@ pub(crate) fn merge_decisions(newer: &mut State, older: &State) {
     let before = newer.clone();
     newer.adopt_later_decisions(older);
 
-    let mut certain = BTreeSet::new();
-    if before.detached && before.lineage.lacks_last_of(&older.lineage) {
+    let has_missed_records = before.detached && before.lineage.lacks_last_of(&older.lineage);
+    let own_stops: BTreeSet<_> = stopped_names(&before).collect();
+    if has_missed_records {
         keep_restraints(newer, &before);
         keep_restraints(newer, older);
-        stopped_names(&before).for_each(|name| newer.adopt_stop(name.as_str(), &before));
-    } else {
-        certain.extend(stopped_names(&before));
+        for name in &own_stops {
+            newer.adopt_stop(name.as_str(), &before);
+        }
     }
 
-    let doubtful: Vec<_> = stopped_names(newer).filter(|name| !certain.contains(name)).collect();
-    for name in doubtful.iter().filter(|name| !before.retired.contains(name.as_str())) {
-        newer.apply(&StopDoubt::FoundMounted.mark(name).addition());
+    for name in stopped_names(newer).collect::<Vec<_>>() {
+        let is_doubtful = has_missed_records || !own_stops.contains(&name);
+        if is_doubtful && !before.retired.contains(name.as_str()) {
+            newer.apply(&StopDoubt::FoundMounted.mark(&name).addition());
+        }
     }
 }
 
