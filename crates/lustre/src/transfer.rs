@@ -138,7 +138,7 @@ impl Volatile {
         // A layout swap requires equal owners (`mdd_layout_swap_allowed`).
         std::os::unix::fs::fchown(&file, Some(original.stx_uid), Some(original.stx_gid))?;
         if let Some(layout) = layout {
-            let layout = layout_for_new_file(layout).ok_or(rustix::io::Errno::INVAL)?;
+            let layout = layout_for_new_file(layout).ok_or(Errno::INVAL)?;
             sys::create_attribute(file.as_fd(), attributes::LAYOUT, &layout)?;
         }
         Ok(Self { file, fid, original })
@@ -150,7 +150,15 @@ impl Volatile {
 
     /// Makes the data durable, and applies the times of the released file.
     pub fn finish(&self) -> io::Result<()> {
+        // The sync must include the times. Otherwise, a power cut would leave the time of the restore on the OSTs.
+        self.apply_times()?;
         self.file.sync_all()?;
+
+        // A write that was under way can have changed them again.
+        self.apply_times()
+    }
+
+    fn apply_times(&self) -> io::Result<()> {
         let times = [self.original.stx_atime, self.original.stx_mtime, self.original.stx_ctime];
         sys::set_times(self.file.as_fd(), times.map(|time| [time.tv_sec, time.tv_nsec.into()]))
     }
