@@ -242,12 +242,12 @@ impl Mounts {
     /// Returns the guard for the release of a file of one mount.
     ///
     /// # Errors
-    /// Fails if the file cannot be opened for writing.
+    /// Fails like [`ReleaseGuard::by_fid`].
     #[doc(hidden)]
     pub fn guard_release(&self, mount: usize, path: &Path) -> io::Result<ReleaseGuard> {
-        let device = &self.mounts.get(mount).ok_or(io::ErrorKind::NotFound)?.name;
-        let fsname = super::mount::name_of_device(device).ok_or(io::ErrorKind::InvalidData)?;
-        ReleaseGuard::by_path(&fsname, path)
+        let mount = self.mounts.get(mount).ok_or(io::ErrorKind::NotFound)?;
+        let fsname = super::mount::name_of_device(&mount.name).ok_or(io::ErrorKind::InvalidData)?;
+        ReleaseGuard::by_path(mount.directory.as_fd(), &fsname, path)
     }
 }
 

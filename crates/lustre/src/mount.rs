@@ -18,7 +18,7 @@ use super::sys;
 /// Requested size of the kernel pipe. A large pipe makes it less likely that the kernel blocks.
 const PIPE_BYTES: usize = 1 << 20;
 /// The `f_type` of a Lustre client mount (`LL_SUPER_MAGIC` in lustre_user.h).
-const LUSTRE_SUPER_MAGIC: FsWord = 0x0bd0_0bd0;
+pub(crate) const LUSTRE_SUPER_MAGIC: FsWord = 0x0bd0_0bd0;
 
 /// An open mount point that is verified to be a Lustre file system.
 #[derive(Debug)]
@@ -166,16 +166,8 @@ impl Mount {
                 })?;
         let path_fd = rustix::fs::openat(&fid_directory, fid.file_name(), PATH_FLAGS, Mode::empty())?;
 
-        // Request only the file type. The size would require a query to the OSTs, which may be unavailable.
-        let attributes = rustix::fs::statx(&path_fd, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE)?;
-        if FileType::from_raw_mode(attributes.stx_mode.into()) != FileType::RegularFile {
-            return Err(Errno::INVAL.into());
-        }
-
-        // Opening through the descriptor ensures that this is the file whose type was checked.
-        let proc_path = format!("/proc/self/fd/{}", path_fd.as_raw_fd());
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-        rustix::fs::open(proc_path, flags, Mode::empty()).map_err(|errno| match errno {
+        reopen_regular_file(&path_fd, flags).map_err(|errno| match errno {
             Errno::NOENT | Errno::STALE => Errno::AGAIN.into(),
             errno => errno.into(),
         })
@@ -308,6 +300,18 @@ fn is_flock_coherent(listed: Option<&ClientMount>, fs_type: impl FnOnce() -> Opt
         Some(mount) => mount.coherent_flock,
         None => fs_type().is_some_and(|fs_type| fs_type != LUSTRE_SUPER_MAGIC),
     }
+}
+
+/// Opens the file of an `O_PATH` descriptor. Fails with EINVAL unless that is a regular file.
+pub(crate) fn reopen_regular_file(path_fd: &OwnedFd, flags: OFlags) -> Result<OwnedFd, Errno> {
+    // Request only the file type. The size would require a query to the OSTs, which may be unavailable.
+    let attributes = rustix::fs::statx(path_fd, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE)?;
+    if FileType::from_raw_mode(attributes.stx_mode.into()) != FileType::RegularFile {
+        return Err(Errno::INVAL);
+    }
+
+    // Opening through the descriptor ensures that this is the file whose type was checked.
+    rustix::fs::open(format!("/proc/self/fd/{}", path_fd.as_raw_fd()), flags, Mode::empty())
 }
 
 fn query_fsname(root: BorrowedFd<'_>) -> io::Result<String> {

@@ -1,22 +1,23 @@
-//! Keeps a release from losing the write of a process on another client.
+//! Keeps a release from losing the write of a process that has the file open.
 //!
 //! A release takes a lease, reads the file's data version, and then drops the data. Since LU-13668, the MDT refuses the
 //! lease only if the file has *two* writers (`mdt_object_open_lock` in mdt/mdt_open.c). A single writer breaks no lease,
 //! because its file is already open. So what it writes after the data version was read is dropped, even after `fsync`.
 //!
-//! The guard is the second writer. A client shares one open handle among its processes, so the guard cannot protect a
-//! writer on its own client.
+//! The guard is the second writer. The processes of a client share one open handle, so the MDT cannot count a writer on the
+//! guard's own client. The guard looks for such writers itself, but cannot see one that opens the file after that.
 
 use std::fs;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use lustreapi_sys::Fid;
-use rustix::fs::{FileType, Mode, OFlags};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::mount::{Mount, by_fid};
+use crate::mount::{LUSTRE_SUPER_MAGIC, Mount, by_fid, reopen_regular_file};
+use crate::sys::{self, LeaseMode};
 use crate::transfer::DELAY_LAYOUT;
 use crate::tunables::is_mdt_of;
 
@@ -38,38 +39,65 @@ pub struct ReleaseGuard {
 
 impl ReleaseGuard {
     /// # Errors
-    /// Fails if the file cannot be opened for writing, which the release requires too.
+    /// Fails with EBUSY if the file has a writer. Also fails if it cannot be opened for writing, which the release requires too.
     pub fn by_fid(mount: &Mount, fid: Fid) -> io::Result<Self> {
-        Self::new(mount.fsname(), || {
+        Self::new(mount.root(), mount.fsname(), || {
             rustix::fs::openat(mount.root(), by_fid(fid), FOR_WRITING | OFlags::NOFOLLOW, Mode::empty())
         })
     }
 
-    pub(crate) fn by_path(fsname: &str, path: &Path) -> io::Result<Self> {
-        Self::new(fsname, || {
+    /// `directory` is any directory of the file's mount.
+    pub(crate) fn by_path(directory: BorrowedFd<'_>, fsname: &str, path: &Path) -> io::Result<Self> {
+        Self::new(directory, fsname, || {
             // A user may have replaced the name with a link to a device, which root must not open.
             let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-            if FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode) != FileType::RegularFile {
-                return Err(Errno::NOENT);
-            }
-            rustix::fs::open(format!("/proc/self/fd/{}", file.as_raw_fd()), FOR_WRITING, Mode::empty())
+            reopen_regular_file(&file, FOR_WRITING)
         })
     }
 
-    fn new(fsname: &str, open: impl FnOnce() -> Result<OwnedFd, Errno>) -> io::Result<Self> {
-        let is_needed = overlooks_a_writer(Path::new("/"), fsname)?;
-        Ok(Self { _writer: is_needed.then(open).transpose()? })
+    fn new(
+        directory: BorrowedFd<'_>,
+        fsname: &str,
+        open: impl FnOnce() -> Result<OwnedFd, Errno>,
+    ) -> io::Result<Self> {
+        let is_needed = match behavior_of_mdts(Path::new("/"), fsname)? {
+            Some(behavior) => behavior == MdtBehavior::OverlooksOneWriter,
+            // A container can hide the devices. The embedded Lustre has none, and refuses any writer.
+            None => rustix::fs::fstatfs(directory)?.f_type == LUSTRE_SUPER_MAGIC,
+        };
+        if !is_needed {
+            return Ok(Self { _writer: None });
+        }
+
+        // A client refuses the lease of a file whose handle another process shares (`ll_lease_och_acquire`, llite/file.c).
+        // The lease must end again, because the release takes its own.
+        let writer = open()?;
+        sys::set_lease(writer.as_fd(), LeaseMode::Write)?;
+        let was_broken = sys::set_lease(writer.as_fd(), LeaseMode::Unlock)? == 0;
+        if was_broken {
+            return Err(Errno::BUSY.into());
+        }
+        Ok(Self { _writer: Some(writer) })
     }
 }
 
-/// The result is not cached, because servers are upgraded under mounted clients. `root` has `sys` and `proc`.
-fn overlooks_a_writer(root: &Path, fsname: &str) -> io::Result<bool> {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MdtBehavior {
+    RefusesAnyOpenFile,
+    /// This applies to at least one MDT, or its version is unknown.
+    OverlooksOneWriter,
+}
+
+/// Returns `None` if the client lists no MDT of `fsname`. `root` has `sys` and `proc`.
+///
+/// The result is not cached, because servers are upgraded under mounted clients.
+fn behavior_of_mdts(root: &Path, fsname: &str) -> io::Result<Option<MdtBehavior>> {
     let devices = match fs::read_dir(root.join("sys/fs/lustre/mdc")) {
-        // The embedded Lustre has no devices, and refuses any writer.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         devices => devices?,
     };
 
+    let mut behavior = None;
     for device in devices {
         let device = device?.file_name().to_string_lossy().into_owned();
         if !device.rsplit_once("-mdc-").is_some_and(|(mdt, _)| is_mdt_of(mdt, fsname)) {
@@ -80,10 +108,11 @@ fn overlooks_a_writer(root: &Path, fsname: &str) -> io::Result<bool> {
         let import = fs::read_to_string(root.join("proc/fs/lustre/mdc").join(&device).join("import"));
         let version = import.ok().and_then(|import| target_version(&import));
         if version.is_none_or(|version| version >= FIRST_VERSION_THAT_OVERLOOKS_A_WRITER) {
-            return Ok(true);
+            return Ok(Some(MdtBehavior::OverlooksOneWriter));
         }
+        behavior = Some(MdtBehavior::RefusesAnyOpenFile);
     }
-    Ok(false)
+    Ok(behavior)
 }
 
 /// Returns `None` also for a target that has never been connected, whose version is 0.0.0.0.
@@ -102,17 +131,19 @@ mod tests {
     fn only_mdts_that_are_known_to_be_old_go_without_a_guard() {
         /// The name of an MDT, and its version if that is readable.
         type Device = (&'static str, Option<&'static str>);
-        let cases: [(&[Device], bool); 10] = [
-            (&[], false),
-            (&[("fs-MDT0000", Some("2.12.9.0"))], false),
-            (&[("fs-MDT0000", Some("2.14.0.0"))], false),
-            (&[("fs-MDT0000", Some("2.14.55.0"))], true),
-            (&[("fs-MDT0000", Some("2.15.8.0"))], true),
-            (&[("fs-MDT0000", Some("0.0.0.0"))], true),
-            (&[("fs-MDT0000", Some("2.x"))], true),
-            (&[("fs-MDT0000", None)], true),
-            (&[("fs-MDT0000", Some("2.12.9.0")), ("fs-MDT0001", Some("2.15.8.0"))], true),
-            (&[("fs-MDT0000", Some("2.12.9.0")), ("fs-new-MDT0000", Some("2.15.8.0"))], false),
+        let old = Some(MdtBehavior::RefusesAnyOpenFile);
+        let new = Some(MdtBehavior::OverlooksOneWriter);
+        let cases: [(&[Device], _); 10] = [
+            (&[], None),
+            (&[("fs-MDT0000", Some("2.12.9.0"))], old),
+            (&[("fs-MDT0000", Some("2.14.0.0"))], old),
+            (&[("fs-MDT0000", Some("2.14.55.0"))], new),
+            (&[("fs-MDT0000", Some("2.15.8.0"))], new),
+            (&[("fs-MDT0000", Some("0.0.0.0"))], new),
+            (&[("fs-MDT0000", Some("2.x"))], new),
+            (&[("fs-MDT0000", None)], new),
+            (&[("fs-MDT0000", Some("2.12.9.0")), ("fs-MDT0001", Some("2.15.8.0"))], new),
+            (&[("fs-MDT0000", Some("2.12.9.0")), ("fs-new-MDT0000", Some("2.15.8.0"))], old),
         ];
         for (devices, expected) in cases {
             let root = tempfile::tempdir().unwrap();
@@ -126,7 +157,7 @@ mod tests {
                     fs::write(directory.join("import"), import).unwrap();
                 }
             }
-            assert_eq!(overlooks_a_writer(root.path(), "fs").unwrap(), expected, "{devices:?}");
+            assert_eq!(behavior_of_mdts(root.path(), "fs").unwrap(), expected, "{devices:?}");
         }
     }
 }
