@@ -9,7 +9,7 @@ use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_eviction, is_unheard, status_of,
 };
 use coordinatool_mover_link::guards::commit_restore;
-use coordinatool_mover_link::{hsm_file, mirrors};
+use coordinatool_mover_link::{mirrors, mtime};
 use lustreapi_sys::abi::{self, hsm_extent};
 
 use crate::attempts::{self, Attempt};
@@ -60,7 +60,7 @@ pub(crate) unsafe fn end(
 
     // The real end sets the times only after its sync, so a power cut would leave the time of the restore on the OSTs.
     if let (Ok(Some(released)), Some(volatile), 0) = (&released, &volatile, errval)
-        && let Err(error) = hsm_file::copy_mtime(released, volatile)
+        && let Err(error) = mtime::copy(released, volatile)
     {
         log::line(Level::Debug, &format!("cannot set the mtime of {} before its sync: {error}", key.fid));
     }

@@ -10,6 +10,7 @@ use coordinatool_mover_link::guards::{
     self, GuardError, HsmFile, MIN_COOKIE_REUSE_TIME, Protection, Release,
 };
 use coordinatool_mover_link::hsm_file::{LeaseRequest, layout_generation_would_wrap, set_lease};
+use coordinatool_mover_link::mtime;
 use lustreapi_sys::abi;
 
 use crate::attempts::Attempt;
@@ -133,7 +134,12 @@ pub(crate) fn check_archive_id(attempt: &Attempt, file: Option<File>) -> c_int {
 /// Returns the release that a restore is about to end, or the errno with which the restore must fail.
 pub(crate) fn begin_restore(attempt: &Attempt) -> Result<Release, c_int> {
     let release = match open(attempt) {
-        Ok(Some(file)) => guards::current_release(&file, requested_archive_id(attempt)),
+        Ok(Some(file)) => {
+            if let Err(error) = mtime::refresh(&file) {
+                log::line(Level::Debug, &format!("cannot read the mtime of {}: {error}", attempt.key.fid));
+            }
+            guards::current_release(&file, requested_archive_id(attempt))
+        }
         Ok(None) => Ok(Release::default()),
         Err(source) => Err(GuardError::Lustre { operation: "open the file", source }),
     };

@@ -274,6 +274,7 @@ have_flag() { equal "$(lfs hsm_state "${@:2}" | grep -cE "\) (.* )?$1")" $(($# -
 lack_flag() { never_prints "\) (.* )?$1" lfs hsm_state "${@:2}"; }
 are_idle() { equal "$(lfs hsm_action "$@" | grep -c NOOP)" $#; }
 fid_of() { lfs path2fid "$1" | tr -d '[]'; }
+on_second_mount() { echo "$second_mount${PWD#"$mount"}/$1"; } # FILE: the same file, as another client sees it
 copy_of() { find "$archive" -type f -name "$(fid_of "$1")" | grep .; }
 
 release() { # FILE...: once they are archived

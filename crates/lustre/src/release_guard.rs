@@ -69,9 +69,12 @@ impl ReleaseGuard {
             return Ok(Self { _writer: None });
         }
 
+        // The end of a lease sends the cached mtime to the MDT. Only a `stat` lowers it after another client has set it back.
+        let writer = open()?;
+        rustix::fs::fstat(&writer)?;
+
         // A client refuses the lease of a file whose handle another process shares (`ll_lease_och_acquire`, llite/file.c).
         // The lease must end again, because the release takes its own.
-        let writer = open()?;
         sys::set_lease(writer.as_fd(), LeaseMode::Write)?;
         let was_broken = sys::set_lease(writer.as_fd(), LeaseMode::Unlock)? == 0;
         if was_broken {

@@ -98,23 +98,6 @@ pub fn layout_generation_would_wrap(fid_directory: RawFd, file: &File) -> io::Re
     Ok(xattr::layout_generation_would_wrap(&info[FILE_INFO_LAYOUT..]))
 }
 
-/// Gives `volatile` the mtime of `released`. This asks no OST for it, which would wait for the end of the restore.
-pub fn copy_mtime(released: &File, volatile: &File) -> io::Result<()> {
-    let flags = libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC;
-    // SAFETY: all-zero is a valid `statx`.
-    let mut original: libc::statx = unsafe { std::mem::zeroed() };
-    // SAFETY: the path is NUL-terminated, and the call fills a `statx`.
-    check(unsafe {
-        libc::statx(released.as_raw_fd(), c"".as_ptr(), flags, libc::STATX_MTIME, &mut original)
-    })?;
-
-    let atime = libc::timespec { tv_sec: 0, tv_nsec: libc::UTIME_OMIT };
-    let mtime =
-        libc::timespec { tv_sec: original.stx_mtime.tv_sec, tv_nsec: original.stx_mtime.tv_nsec.into() };
-    // SAFETY: the call reads two times.
-    check(unsafe { libc::futimens(volatile.as_raw_fd(), [atime, mtime].as_ptr()) })
-}
-
 pub fn set_lease(file: &File, request: LeaseRequest) -> io::Result<()> {
     let (mode, flags) = match request {
         LeaseRequest::Read => (LL_LEASE_RDLCK, 0),

@@ -17,6 +17,7 @@ pub mod guards;
 pub mod hsm_file;
 pub mod mirrors;
 mod mounts;
+pub mod mtime;
 #[allow(unsafe_code, reason = "a copytool can close our sockets, so they cannot be owned descriptors")]
 pub mod net;
 mod servers;

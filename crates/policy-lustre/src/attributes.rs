@@ -99,6 +99,22 @@ impl Lustre {
         Ok(info)
     }
 
+    /// Makes the client forget an mtime that a user has set back since, as `rsync -a` does at the end of each file.
+    ///
+    /// A client lowers a cached mtime only in a `stat` (`ll_update_inode`), and every close sends it to the MDT, which keeps
+    /// the later one (`mdd_fix_attr`). So any later close on this host would undo the user's change.
+    pub(crate) fn refresh_cached_mtime(&self, dir_entry: &DirectoryEntry<'_>, info: &FileInfo) {
+        // Before Lustre 2.15, even the cached mtime would need a query to the OSTs.
+        if !self.has_project_xattr || info.attributes.file_type != FileType::File {
+            return;
+        }
+
+        // A file on a lost OST must not count as unreadable.
+        if dir_entry.cached_mtime().is_ok_and(|cached| cached > info.attributes.mtime) {
+            let _ = dir_entry.stat();
+        }
+    }
+
     /// The MDT does not invalidate a cached `trusted.hsm` when a file becomes dirty or a request completes
     /// (`mdt_add_dirty_flag`, `hsm_cdt_request_completed`), but it does for a release. The ioctl is always
     /// current, but needs an open file. Since Lustre 2.15, opening a file for reading breaks no lease
@@ -109,6 +125,9 @@ impl Lustre {
             && !info.is_released()
             && let Some(file) = transfer::open(&self.mount, info.fid).none_on_errno(Errno::NOKEY)?
         {
+            if !info.is_exact {
+                self.refresh_cached_mtime(dir_entry, info);
+            }
             let state = attributes::state(file)?;
             return Ok(Hsm { flags: state.states, archive: ArchiveId(state.archive_id) });
         }

@@ -12,11 +12,12 @@ use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::permissions::{Access, User};
 use coordinatool_lustre::{attributes, entry, targets};
 use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::file::FileType;
 use coordinatool_policy_core::policy::Scope;
 use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_policy_core::{Fid, paths};
-use rustix::fs::{AtFlags, Mode, OFlags, Stat, linkat, openat, readlinkat, statat};
+use rustix::fs::{AtFlags, Mode, OFlags, Stat, StatxFlags, linkat, openat, readlinkat, statat, statx};
 use rustix::io::Errno;
 
 use crate::attributes::PROJECT_XATTR;
@@ -264,6 +265,13 @@ impl<'a> DirectoryEntry<'a> {
     pub(crate) fn stat(&self) -> io::Result<Stat> {
         let (start, name) = self.start_and_name();
         Ok(statat(start, name, AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH)?)
+    }
+
+    /// Sends no request since Lustre 2.15, if the client has the inode.
+    pub(crate) fn cached_mtime(&self) -> io::Result<Timestamp> {
+        let (start, name) = self.start_and_name();
+        let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        Ok(Timestamp(statx(start, name, flags, StatxFlags::MTIME)?.stx_mtime.tv_sec))
     }
 
     /// Gives the file the further name `new`.

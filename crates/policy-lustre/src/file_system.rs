@@ -228,6 +228,7 @@ impl Lustre {
             Some(only) if file_type == FileType::Directory => only.entry()?,
             _ => self.inode(fid, file_type)?,
         };
+        self.refresh_cached_mtime(&dir_entry, &info);
         Ok(Lookup::Found(Entry {
             fid,
             parent,

@@ -32,6 +32,18 @@ scenario_mirrored_file() {
 	check_content written resynced
 }
 
+# The mover's client still caches the later mtime, which a close would send to the MDT.
+scenario_restore_keeps_an_earlier_mtime() {
+	start_daemon
+	start_mover 1
+	create file
+	archive_and_release file
+	touch -d @1000000000 "$(on_second_mount file)"
+	check_content "$(on_second_mount file)"
+	eventually completed_once RESTORE file
+	equal "$(stat -c %Y file)" 1000000000
+}
+
 scenario_file_commands() {
 	start_daemon
 	start_mover 1

@@ -63,7 +63,7 @@ scenario_release_spares_a_writer() {
 	create file
 	client file archive --wait file
 	eventually are_idle file
-	{ exits_with 1 client file release file; } 7>>"$second_mount${directory#"$mount"}/file"
+	{ exits_with 1 client file release file; } 7>>"$(on_second_mount file)"
 	{ exits_with 1 client file release file; } 7>>file
 	lack_flag released file
 	eventually client file release file

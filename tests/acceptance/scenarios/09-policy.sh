@@ -81,6 +81,9 @@ scenario_policy_engine() {
 		"- {name: release, action: release, when: '$condition', every: 1y}"
 	policy_client policy check
 	eventually would_take_only archive "${managed[@]}"
+
+	# Like `rsync -a`, another client sets back an mtime that the engine's client has cached.
+	touch -d @1000000000 "$(on_second_mount "${managed[-1]#"$PWD"/}")"
 	systemctl reload "$POLICY_UNIT"
 	eventually have_flag archived "${managed[@]}"
 	eventually holds_requests 0
@@ -92,6 +95,7 @@ scenario_policy_engine() {
 	policy_client policy enable release
 	policy_client policy run release --wait --timeout "${timeout_s}s"
 	have_flag released "${managed[@]}"
+	equal "$(stat -c %Y "${managed[-1]}")" 1000000000
 
 	# One file is deleted while the archive has its only data.
 	rm "${managed[-1]}"

@@ -108,12 +108,12 @@ impl FileAction {
                      mdt.*.hsm.user_request_mask, group_request_mask and other_request_mask"
             }
 
-            // `obstacle` has ruled out the HSM flags as the cause. That leaves the comparison of data
-            // versions in `mdt_hsm_release` (mdt/mdt_open.c).
+            // `obstacle` has ruled out the HSM flags as the cause. That leaves the open for writing, and the comparison
+            // of data versions in `mdt_hsm_release` (mdt/mdt_open.c). Each mirror has its own data version.
             (libc::EPERM, Self::Release) => {
-                "cannot be released: its data version changed after it was archived, for example \
-                     by `lfs mirror extend` or `split`. Run `ctool file archive --force` on it, then \
-                     release it"
+                "cannot be released: it is immutable or append-only (see `lsattr`), or its data version changed \
+                 after it was archived, for example by `lfs mirror extend` or `split`. In that case, set the flag \
+                 `prefer` on one mirror if it has several, run `ctool file archive --force` on it, and release it again"
             }
 
             // The MDT returns this error from `mdt_hsm_request` (mdt/mdt_hsm.c).

@@ -7,7 +7,7 @@ use coordinatool_archive::{
 use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::recall;
 use coordinatool_mover_link::guards::{self, GuardError};
-use coordinatool_mover_link::mirrors;
+use coordinatool_mover_link::{mirrors, mtime};
 
 use super::retry::NO_ACTIVE_OST;
 use super::{
@@ -19,6 +19,9 @@ impl<P: MoverProcess> Worker<'_, P> {
     pub(super) fn restore(&self) -> Result<MdtReply> {
         self.confirm_request_with_mdt()?;
         let released = self.open_file()?;
+        if let Err(error) = mtime::refresh(released.data()) {
+            tracing::debug!("cannot read the mtime of {}: {error}", self.item.fid);
+        }
         let release =
             guards::current_release(&released, self.item.archive_id).map_err(|error| self.refuse(&error))?;
 
