@@ -64,6 +64,7 @@ scenario_release_spares_a_writer() {
 	client file archive --wait file
 	eventually are_idle file
 	{ exits_with 1 client file release file; } 7>>"$(on_second_mount file)"
+	# shellcheck disable=SC2094 # The open descriptor is the writer.
 	{ exits_with 1 client file release file; } 7>>file
 	lack_flag released file
 	eventually client file release file
