@@ -31,8 +31,6 @@ const UUID_MAX: usize = 40;
 /// Reads the UUID of the client mount: `_IOR('f', 127, char[UUID_MAX])`. Lustre 2.15 and earlier do not have
 /// it.
 const OBD_IOC_GETUUID: u64 = 0x8028_667f;
-/// `_IOWR('f', 243, struct ll_ioc_lease)`.
-const LL_IOC_SET_LEASE: u64 = 0xc00c_66f3;
 
 /// Issues an ioctl. The caller must ensure that `argument` is as large as the kernel expects for `request`.
 fn call<T>(fd: BorrowedFd<'_>, request: u64, argument: *mut T) -> io::Result<i32> {
@@ -302,7 +300,7 @@ pub(super) enum LeaseMode {
 pub(super) fn set_lease(file: BorrowedFd<'_>, mode: LeaseMode) -> io::Result<i32> {
     // `struct ll_ioc_lease` has the mode, the flags and a count of ids.
     let mut lease = [mode as u32, 0, 0];
-    call(file, LL_IOC_SET_LEASE, lease.as_mut_ptr())
+    call(file, ioctl::SET_LEASE, lease.as_mut_ptr())
 }
 
 /// `struct lov_user_md_v1` without objects.

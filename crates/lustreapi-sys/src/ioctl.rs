@@ -38,6 +38,9 @@ pub const PATH2FID: u64 = ioc(READ, 0xad, 8);
 pub const FID2MDTIDX: u64 = ioc(READ | WRITE, 0xf8, 16);
 /// Sets the timestamps of a restored file with nanosecond precision.
 pub const FUTIMES_3: u64 = ioc(READ | WRITE, 0xb0, 48);
+/// Takes or ends a lease. Takes `struct ll_ioc_lease`.
+#[doc(hidden)]
+pub const SET_LEASE: u64 = ioc(READ | WRITE, 0xf3, 12);
 
 // The values that the real `lhsmtool_posix` and `lfs` use on Lustre 2.17 (x86-64).
 const _: () = assert!(HSM_STATE_GET == 0x8020_66d3);
@@ -53,3 +56,4 @@ const _: () = assert!(FID2PATH == 0xc008_6696);
 const _: () = assert!(PATH2FID == 0x8008_66ad);
 const _: () = assert!(FID2MDTIDX == 0xc010_66f8);
 const _: () = assert!(FUTIMES_3 == 0xc030_66b0);
+const _: () = assert!(SET_LEASE == 0xc00c_66f3);

@@ -16,8 +16,6 @@ const IOC_MDC_GETFILEINFO_V2: libc::Ioctl = 0xc140_6916;
 const FILE_INFO_LAYOUT: usize = 288;
 const MAX_LAYOUT_BYTES: usize = 64 << 10;
 
-/// `_IOWR('f', 243, struct ll_ioc_lease)`.
-const LL_IOC_SET_LEASE: libc::Ioctl = 0xc00c_66f3;
 const LL_LEASE_RDLCK: u32 = 1;
 const LL_LEASE_WRLCK: u32 = 2;
 const LL_LEASE_UNLCK: u32 = 4;
@@ -108,7 +106,7 @@ pub fn set_lease(file: &File, request: LeaseRequest) -> io::Result<()> {
     let mut lease = [mode, flags, 0, 0, 0, 0];
     // SAFETY: the argument of this request is at most a struct ll_ioc_lease_id, which has 24 bytes: the mode, the flags,
     // a count of ids, a mirror id and padding.
-    check(unsafe { libc::ioctl(file.as_raw_fd(), LL_IOC_SET_LEASE, &mut lease) })
+    check(unsafe { libc::ioctl(file.as_raw_fd(), ioctl::SET_LEASE, &mut lease) })
 }
 
 fn change_flags(file: &File, hss_valid: u32, set: u32, clear: u32) -> io::Result<()> {

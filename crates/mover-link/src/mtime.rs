@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io;
 use std::time::SystemTime;
 
+use lustreapi_sys::version;
+
 /// Updates the mtime that this client has cached for a released file. Call this before the file is closed.
 ///
 /// A client lowers that mtime only in a `stat` (`ll_update_inode`), and every close sends it to the MDT, which keeps the later
@@ -26,9 +28,8 @@ fn query(released: &File) -> io::Result<Option<SystemTime>> {
     released.metadata()?.modified().map(Some)
 }
 
-fn is_at_least_2_15(version: &str) -> bool {
-    let mut numbers = version.trim().split('.').map(str::parse::<u32>);
-    matches!((numbers.next(), numbers.next()), (Some(Ok(major)), Some(Ok(minor))) if (major, minor) >= (2, 15))
+fn is_at_least_2_15(text: &str) -> bool {
+    version::parse(text).is_some_and(|version| version >= [2, 15, 0])
 }
 
 #[cfg(test)]

@@ -2,17 +2,15 @@
 
 use coordinatool_base::duration::span;
 use coordinatool_hsm_api::{AlertKind, Status as DaemonStatus};
+use lustreapi_sys::version::{self, Version};
 
 use crate::doctor::facts::lustre::{Copytool, Mdt, MgsLogs, Unreadable};
 use crate::doctor::facts::{HsmFacts, MountFacts, MountState, Service};
 use crate::doctor::report::{Check, Finding, merge_equal_findings};
 
-/// A major and a minor version number.
-type Version = (u32, u32);
-
-const OLDEST_SUPPORTED: Version = (2, 12);
+const OLDEST_SUPPORTED: Version = [2, 12, 0];
 /// Before this version, `llog_print` also prints the settings that were deleted (Lustre commit 2a5b50d207).
-const FIRST_TO_OMIT_DELETED_SETTINGS: Version = (2, 15);
+const FIRST_TO_OMIT_DELETED_SETTINGS: Version = [2, 15, 0];
 /// Lustre's default for `max_requests` (`mdt_hsm_cdt_init`, mdt/mdt_coordinator.c).
 const DEFAULT_MAX_REQUESTS: u64 = 3;
 /// The value that the installation guide sets.
@@ -29,14 +27,13 @@ const STOP_COPYTOOLS: &str = "find each client with `lctl get_param llite.*.uuid
 fn parse_version(output: &str) -> Option<(Version, &str)> {
     let text =
         output.split_whitespace().find(|word| word.starts_with(|first: char| first.is_ascii_digit()))?;
-    let mut numbers = text.split(|letter: char| !letter.is_ascii_digit()).map(str::parse);
-    Some(((numbers.next()?.ok()?, numbers.next()?.ok()?), text))
+    Some((version::parse(text)?, text))
 }
 
 pub(super) fn version(output: &Result<String, Unreadable>) -> Finding {
     let check = Check::LustreVersion;
     let how = "run `lctl get_param version` on the Lustre servers and on the daemon's host";
-    let (major, minor) = OLDEST_SUPPORTED;
+    let [major, minor, _] = OLDEST_SUPPORTED;
     match output.as_deref().map(|output| parse_version(output).ok_or(output)) {
         Ok(Ok((version, text))) if version >= OLDEST_SUPPORTED => check.ok(format!("{text} on this host")),
         Ok(Ok((_, text))) => check.failed(
