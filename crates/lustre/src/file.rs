@@ -242,12 +242,12 @@ impl Mounts {
     /// Returns the guard for the release of a file of one mount.
     ///
     /// # Errors
-    /// Fails like [`ReleaseGuard::by_fid`].
+    /// Fails like [`ReleaseGuard::by_fid`], and with ESTALE if `path` no longer names `fid`.
     #[doc(hidden)]
-    pub fn guard_release(&self, mount: usize, path: &Path) -> io::Result<ReleaseGuard> {
+    pub fn guard_release(&self, mount: usize, path: &Path, fid: Fid) -> io::Result<ReleaseGuard> {
         let mount = self.mounts.get(mount).ok_or(io::ErrorKind::NotFound)?;
         let fsname = super::mount::name_of_device(&mount.name).ok_or(io::ErrorKind::InvalidData)?;
-        ReleaseGuard::by_path(mount.directory.as_fd(), &fsname, path)
+        ReleaseGuard::by_path(mount.directory.as_fd(), &fsname, path, fid)
     }
 }
 

@@ -13,6 +13,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use lustreapi_sys::Fid;
+use lustreapi_sys::version::{self, Version};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
@@ -20,8 +21,6 @@ use crate::mount::{LUSTRE_SUPER_MAGIC, Mount, by_fid, reopen_regular_file};
 use crate::sys::{self, LeaseMode};
 use crate::transfer::DELAY_LAYOUT;
 use crate::tunables::is_mdt_of;
-
-type Version = [u32; 3];
 
 /// The first tag with LU-13668. An earlier MDT refuses the lease of any open file, so the guard would prevent the release.
 const FIRST_VERSION_THAT_OVERLOOKS_A_WRITER: Version = [2, 14, 55];
@@ -42,23 +41,24 @@ impl ReleaseGuard {
     /// Fails with EBUSY if the file has a writer. Also fails if it cannot be opened for writing, which the release requires too.
     pub fn by_fid(mount: &Mount, fid: Fid) -> io::Result<Self> {
         Self::new(mount.root(), mount.fsname(), || {
-            rustix::fs::openat(mount.root(), by_fid(fid), FOR_WRITING | OFlags::NOFOLLOW, Mode::empty())
+            Ok(rustix::fs::openat(mount.root(), by_fid(fid), FOR_WRITING | OFlags::NOFOLLOW, Mode::empty())?)
         })
     }
 
-    /// `directory` is any directory of the file's mount.
-    pub(crate) fn by_path(directory: BorrowedFd<'_>, fsname: &str, path: &Path) -> io::Result<Self> {
-        Self::new(directory, fsname, || {
-            // A user may have replaced the name with a link to a device, which root must not open.
-            let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-            reopen_regular_file(&file, FOR_WRITING)
-        })
+    /// For users, who cannot open a file by its FID. `directory` is any directory of the file's mount.
+    pub(crate) fn by_path(
+        directory: BorrowedFd<'_>,
+        fsname: &str,
+        path: &Path,
+        fid: Fid,
+    ) -> io::Result<Self> {
+        Self::new(directory, fsname, || open_if_still_named(directory, path, fid, sys::fid_of))
     }
 
     fn new(
         directory: BorrowedFd<'_>,
         fsname: &str,
-        open: impl FnOnce() -> Result<OwnedFd, Errno>,
+        open: impl FnOnce() -> io::Result<OwnedFd>,
     ) -> io::Result<Self> {
         let is_needed = match behavior_of_mdts(Path::new("/"), fsname)? {
             Some(behavior) => behavior == MdtBehavior::OverlooksOneWriter,
@@ -82,6 +82,27 @@ impl ReleaseGuard {
         }
         Ok(Self { _writer: Some(writer) })
     }
+}
+
+/// Opens `path` for writing. Fails with ESTALE if that names another file than `fid` by now, because the release goes by the FID.
+fn open_if_still_named(
+    directory: BorrowedFd<'_>,
+    path: &Path,
+    fid: Fid,
+    fid_of: impl FnOnce(BorrowedFd<'_>) -> io::Result<Fid>,
+) -> io::Result<OwnedFd> {
+    // A user may have replaced the name with a link to a device or to a system file, which root must not open.
+    // Another Lustre can even have the same FID.
+    let named = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    if rustix::fs::fstat(&named)?.st_dev != rustix::fs::fstat(directory)?.st_dev {
+        return Err(Errno::STALE.into());
+    }
+
+    let writer = reopen_regular_file(&named, FOR_WRITING)?;
+    if fid_of(writer.as_fd())? != fid {
+        return Err(Errno::STALE.into());
+    }
+    Ok(writer)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,14 +142,32 @@ fn behavior_of_mdts(root: &Path, fsname: &str) -> io::Result<Option<MdtBehavior>
 /// Returns `None` also for a target that has never been connected, whose version is 0.0.0.0.
 fn target_version(import: &str) -> Option<Version> {
     let text = import.lines().find_map(|line| line.trim().strip_prefix("target_version:"))?;
-    let mut numbers = text.trim().split('.').map(|number| number.parse().ok());
-    let version = [numbers.next()??, numbers.next()??, numbers.next()??];
-    (version != [0; 3]).then_some(version)
+    version::parse(text).filter(|version| *version != [0; 3])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_that_was_replaced_guards_nothing() {
+        let fid_of = |file: BorrowedFd<'_>| Ok(Fid::new(rustix::fs::fstat(file)?.st_ino, 1, 0));
+        let root = tempfile::tempdir().unwrap();
+        let directory = fs::File::open(root.path()).unwrap();
+        let [path, other] = ["released", "other"].map(|name| root.path().join(name));
+        let released = fs::File::create(&path).unwrap();
+        let fid = fid_of(released.as_fd()).unwrap();
+        let open = || open_if_still_named(directory.as_fd(), &path, fid, fid_of);
+        assert_eq!(fid_of(open().unwrap().as_fd()).unwrap(), fid);
+
+        fs::write(&other, "").unwrap();
+        fs::rename(&other, &path).unwrap();
+        assert_eq!(open().unwrap_err().raw_os_error(), Some(libc::ESTALE));
+
+        std::os::unix::fs::symlink("/dev/null", &other).unwrap();
+        fs::rename(&other, &path).unwrap();
+        assert_eq!(open().unwrap_err().raw_os_error(), Some(libc::ESTALE));
+    }
 
     #[test]
     fn only_mdts_that_are_known_to_be_old_go_without_a_guard() {

@@ -121,6 +121,7 @@ impl FileAction {
                 "the file is not writable, or the nodemap of this host does not allow hsm_ops"
             }
             (libc::EBUSY | libc::ETXTBSY, Self::Release) => "cannot be released while a process has it open",
+            (libc::ESTALE, Self::Release) => "was replaced before the request was submitted",
             (libc::ENOENT, _) => "was deleted before the request was submitted",
             _ => return tables::errno(errno),
         };

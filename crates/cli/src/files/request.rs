@@ -169,7 +169,8 @@ impl FileJob<'_> {
                 if layout_generation_would_wrap(&file.path).map_err(RequestError::Rejected)? {
                     return Err(RequestError::LayoutGenerationExhausted);
                 }
-                guards.push(mounts.guard_release(file.mount, &file.path).map_err(RequestError::Rejected)?);
+                let guard = mounts.guard_release(file.mount, &file.path, file.fid);
+                guards.push(guard.map_err(RequestError::Rejected)?);
             }
         }
 
