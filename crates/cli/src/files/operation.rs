@@ -121,7 +121,8 @@ impl FileAction {
                 "the file is not writable, or the nodemap of this host does not allow hsm_ops"
             }
             (libc::EBUSY | libc::ETXTBSY, Self::Release) => "cannot be released while a process has it open",
-            (libc::ESTALE, Self::Release) => "was replaced before the request was submitted",
+            // The release guard returns this error for a replaced name, and `mdt_hsm_release` for a broken lease.
+            (libc::ESTALE, Self::Release) => "was opened or replaced during its release; try again",
             (libc::ENOENT, _) => "was deleted before the request was submitted",
             _ => return tables::errno(errno),
         };
