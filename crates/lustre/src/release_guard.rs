@@ -84,7 +84,7 @@ impl ReleaseGuard {
     }
 }
 
-/// Opens `path` for writing. Fails with ESTALE if that names another file than `fid` by now, because the release goes by the FID.
+/// Opens `path` for writing. Fails with ESTALE if `path` no longer names `fid`, because the release uses the FID.
 fn open_if_still_named(
     directory: BorrowedFd<'_>,
     path: &Path,

@@ -1,6 +1,6 @@
 //! The version of a Lustre client or target.
 
-/// The major, minor and patch numbers, which compare in this order.
+/// The major, minor and patch numbers.
 pub type Version = [u32; 3];
 
 /// Parses `2.15.8`, and ignores what follows, as in `2.15.8.0` or `2.14.0_ddn168`.
