@@ -65,8 +65,7 @@ pub enum QuarantineProblem {
          an error; run `ctool undelete --fid {fid} --to PATH`"
     )]
     StrandedFile { fid: String },
-    #[error("they are from a renamed or removed rule, and wait until you resume the purge rule {rule}")]
-    HeldByPausedRule { rule: String },
+    /// Any other problem. Version 1.0.0 reads this type from the index and the API, and knows no further variant.
     #[error("{error}")]
     CallFailed { error: String },
 }

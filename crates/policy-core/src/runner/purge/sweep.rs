@@ -46,7 +46,10 @@ impl Sweep {
                 let Some(rule) = names.find(|name| is_held && controls.paused_rules.contains(*name)) else {
                     return true;
                 };
-                self.problem = Some(QuarantineProblem::HeldByPausedRule { rule: rule.clone() });
+                let error = format!(
+                    "they are from a renamed or removed rule, and wait until you resume the purge rule {rule}"
+                );
+                self.problem = Some(QuarantineProblem::CallFailed { error });
                 false
             });
             if batches.is_empty() {
