@@ -78,6 +78,17 @@ impl Attempt {
     pub(crate) fn writes_to_archive(&self) -> bool {
         [abi::HSMA_ARCHIVE, abi::HSMA_REMOVE].contains(&self.action)
     }
+
+    /// Returns whether another mover may have the request, so that nothing of this attempt must reach the MDT.
+    ///
+    /// The other threads of a copytool keep running for a moment after its signal handler has unregistered. The daemon
+    /// then waits for the attempts that write to the archive, but gives the restores to other movers.
+    pub(crate) fn is_stopped(&self) -> bool {
+        let Self { key, handle, generation, action, .. } = *self;
+        // A forked child can unregister on its own, or outlast the registration of its parent.
+        let has_left = handle.is_unregistered() || handle.shared.is_closed();
+        handle.shared.is_stopped(&key, generation) || (action == abi::HSMA_RESTORE && has_left)
+    }
 }
 
 impl Node {

@@ -154,7 +154,6 @@ unsafe fn check_success(attempt: &Attempt, hcp: *const Hcp) -> c_int {
         abi::HSMA_ARCHIVE if handle.has_lost_archive() => libc::ENODEV,
         abi::HSMA_ARCHIVE => match handle.sync_copy(key.fid) {
             Err(errno) => errno,
-            Ok(()) if handle.is_unregistered() => 0,
             // SAFETY: the caller passes a live action.
             Ok(()) => unsafe { data_file(hcp) }.map_or(0, |file| check_archived_file(attempt, file)),
         },
@@ -329,9 +328,6 @@ enum Withhold {
 fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
     let Attempt { key, handle, action, .. } = *attempt;
     let errno = errval.saturating_abs();
-    if handle.is_unregistered() {
-        return None;
-    }
 
     if action == abi::HSMA_CANCEL {
         // ENOSYS means that the copytool declines the cancel, and the request keeps running.
@@ -387,7 +383,9 @@ fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int
     let Attempt { key, handle, .. } = attempt;
     match reason {
         Withhold::Stopped => {
-            if !handle.shared.may_begin(key) {
+            // The parent of a child that has unregistered is still connected, and has the request.
+            let has_left_parent = handle.is_unregistered() && !handle.shared.is_closed();
+            if has_left_parent || !handle.shared.may_begin(key) {
                 handle.send_record(&record(attempt, Kind::Abandoned, 0));
             }
             return rc;
@@ -416,15 +414,15 @@ fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int
 /// accepts only one completion. A failure is withheld, because it would abort the attempt of the mover that
 /// now has the request.
 fn stop_if_not_assigned(attempt: &Attempt, errval: c_int) -> bool {
-    let Attempt { key, handle, generation, .. } = *attempt;
+    let Attempt { key, handle, .. } = *attempt;
     handle.drive_connection(NameLookup::Deferred);
-    if handle.shared.is_stopped(&key, generation) {
+    if attempt.is_stopped() {
         return true;
     }
 
     let timeout = if errval == 0 { SUCCESS_LEASE_WAIT_TIMEOUT } else { LEASE_WAIT_TIMEOUT };
     let lease_expired = !handle.await_lease(timeout);
-    if handle.shared.is_stopped(&key, generation) {
+    if attempt.is_stopped() {
         return true;
     }
 

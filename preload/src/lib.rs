@@ -324,8 +324,8 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
             handle,
         };
         if handle.is_unregistered() {
-            // The daemon gives the request to another mover. Lustre 2.12 would begin a REMOVE even so.
-            return if attempt.writes_to_archive() && !is_error { -libc::ESHUTDOWN } else { call_real() };
+            // The daemon gives the request to another mover, whose attempt even the report of a failure would end.
+            return -libc::ESHUTDOWN;
         }
         if let Err(rc) = admit(&attempt) {
             return rc;
@@ -452,10 +452,7 @@ pub unsafe extern "C" fn llapi_hsm_action_progress(
     catch_panic(-libc::EIO, || {
         // SAFETY: the caller's arguments are forwarded unchanged.
         let call_real = || unsafe { real(hcp, he, total, hp_flags) };
-        let Some(attempt) = attempts::get(hcp as usize).filter(|attempt| !attempt.handle.is_unregistered())
-        else {
-            return call_real();
-        };
+        let Some(attempt) = attempts::get(hcp as usize) else { return call_real() };
         if he.is_null() {
             return -libc::EINVAL;
         }
@@ -477,8 +474,8 @@ pub unsafe extern "C" fn llapi_hsm_action_progress(
 /// Waits for a valid lease, and returns whether the attempt may continue. Without a lease it stops the
 /// attempt.
 fn confirm_assignment(attempt: &Attempt) -> bool {
-    let Attempt { key, handle, generation, .. } = *attempt;
-    if handle.shared.is_stopped(&key, generation) {
+    let Attempt { key, handle, .. } = *attempt;
+    if attempt.is_stopped() {
         return false;
     }
 
@@ -492,7 +489,7 @@ fn confirm_assignment(attempt: &Attempt) -> bool {
 
     // The mover may have reconnected to renew the lease, and the daemon may have rejected its claim to the
     // request at that time.
-    !handle.shared.is_stopped(&key, generation)
+    !attempt.is_stopped()
 }
 
 /// Reports the progress of a restore to its MDT. Returns 0 or a negative errno.

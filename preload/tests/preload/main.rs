@@ -8,3 +8,4 @@ mod real_processes;
 mod rig;
 mod secure;
 mod stress;
+mod unregistering;

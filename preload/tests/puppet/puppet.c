@@ -20,6 +20,7 @@ static struct ct *ct;
 static struct item *items;
 static struct hcp **hcps;
 static int n_items;
+static pid_t stopped_child;
 static pthread_mutex_t output = PTHREAD_MUTEX_INITIALIZER;
 
 /* Runs as a signal handler, so it must not use stdio. */
@@ -154,6 +155,21 @@ int main(void)
 			}
 			waitpid(child, &status, 0);
 			rc = WIFEXITED(status) ? -WEXITSTATUS(status) : -1000 - WTERMSIG(status);
+		} else if (!strcmp(word, "fork-stop")) {
+			/* A child begins and fails an item. It stops in between, or with a second argument unregisters there and
+			 * stops afterwards. */
+			sscanf(line, "%*s %li %li", &a, &b);
+			if (!(stopped_child = fork())) {
+				rc = llapi_hsm_action_begin(&hcps[a], ct, &items[a], -1, 0, false);
+				rc |= b ? llapi_hsm_copytool_unregister(&ct) : raise(SIGSTOP);
+				rc |= llapi_hsm_action_end(&hcps[a], &extent, 0, EINTR);
+				if (b)
+					raise(SIGSTOP);
+				_exit(rc != 0);
+			}
+			rc = waitpid(stopped_child, &status, WUNTRACED) < 0 || !WIFSTOPPED(status);
+		} else if (!strcmp(word, "fork-continue")) {
+			rc = kill(stopped_child, SIGCONT) || waitpid(stopped_child, &status, 0) < 0 || status;
 		} else if (!strcmp(word, "daemon")) {
 			fflush(stdout);
 			if (fork())
@@ -227,6 +243,11 @@ int main(void)
 			signal(SIGTERM, on_term);
 		} else if (!strcmp(word, "unregister")) {
 			rc = llapi_hsm_copytool_unregister(&ct);
+		} else if (!strcmp(word, "unregister-copy")) {
+			/* Keeps the handle, like a thread that has read it before the signal arrived. */
+			struct ct *copy = ct;
+
+			rc = llapi_hsm_copytool_unregister(&copy);
 		} else if (!strcmp(word, "misuse")) {
 			/* A copytool handle from another library, as rustreapi creates it. */
 			struct { int magic; char *mnt; void *kuch; int fd, by_fid; void *kuc; } other = {
