@@ -87,7 +87,7 @@ impl Engine {
             // Postpone the power-on. The host stays scheduled and is checked again after every event, because
             // even a site shutdown that is in progress may be cancelled.
             if self.fencing.runs().contains_key(&host)
-                || self.hosts.is_up(&host)
+                || self.fencing.of(&host).awaited_silence.is_some()
                 || self.view().disk_used_by(&host).is_some()
                 || self.view().in_maintenance(&host)
                 || site_shutdown == Some(SiteShutdown::InProgress)
@@ -134,9 +134,9 @@ impl Engine {
     /// Returns false if a fenced host is on again or was reset, or if the manager may no longer power it on.
     fn still_needs_power_on(&self, id: &HostId) -> bool {
         let Some(host) = self.hosts.get(id) else { return false };
-        // A power loss closes no connection, so a host that was reported as off can still count as connected.
-        let is_connected = host.is_up() && self.fencing.of(id).awaited_silence.is_none();
-        let is_on = is_connected || host.boot_deadline.is_some();
+        // A host that was reported as off still counts as connected or booting until it has gone silent.
+        let is_reported_off = self.fencing.of(id).awaited_silence.is_some();
+        let is_on = !is_reported_off && (host.is_up() || host.boot_deadline.is_some());
         self.config.settings.power_on_after_fence
             && !is_on
             && self.view().is_fenced(id)

@@ -7,7 +7,7 @@ use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::reasons::{FenceWait, WaitReason};
 use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
 use coordinatool_ha_model::command::{Command, PowerCommand};
-use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::config::{FenceAttempts, Resource};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::protocol::FromAgent;
 
@@ -353,4 +353,24 @@ fn a_member_that_has_failed_everywhere_and_cannot_be_stopped_shows_its_failure()
         );
     }
     assert!(harness.stored.events.iter().any(|event| event.kind() == EventKind::MustFence));
+}
+
+#[test]
+fn a_host_that_is_fenced_after_a_failed_boot_is_powered_on_again() {
+    let mut config = pair();
+    config.settings.power_on_after_fence = true;
+    config.settings.fence_attempts = FenceAttempts::Within { count: 9, window: MINUTE };
+    let mut harness = Harness::at_home(config);
+    harness.hold.insert(DeviceAction::On);
+    harness.crash("h1");
+    harness.until("the power-on", |harness| !harness.held.is_empty());
+    harness.boot("h1");
+    harness.host("h1").refuses = true;
+    harness.hold.clear();
+    harness.answer(DeviceAnswer::Done);
+    harness.run(11 * MINUTE);
+
+    harness.host("h0").active.remove("ost0");
+    harness.until("the second fencing", |harness| count(&harness.calls, "off h1") == 1);
+    harness.until("h1 is powered on", |harness| count(&harness.calls, "on h1") == 2);
 }
