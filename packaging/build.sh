@@ -8,7 +8,7 @@
 #     source     the source archive of the last commit with all crates, and the source RPM; both build offline
 #     release    all of these, and their checksums in SHA256SUMS
 #
-# Requires Rust 1.88 or later and a C compiler. Debian packages also require debhelper and dpkg-dev, and RPMs require
+# Requires Rust 1.100 or later and a C compiler. Debian packages also require debhelper and dpkg-dev, and RPMs require
 # rpm-build (on Debian: rpm). The results are written to DIR (default: target/packages).
 #
 # Programs need at least the glibc of the host that built them. With --for-rhel8 they run on RHEL 8 and all later
@@ -46,7 +46,7 @@ if ((${#missing[@]})); then
 	echo "$0: build tools are missing; run as root: $installer install ${missing[*]}" >&2
 	exit 1
 fi
-command -v cargo >/dev/null || { echo "$0: cargo was not found; install Rust 1.88 or later (https://rustup.rs)" >&2; exit 1; }
+command -v cargo >/dev/null || { echo "$0: cargo was not found; install Rust 1.100 or later (https://rustup.rs)" >&2; exit 1; }
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
 name=coordinatool-$version

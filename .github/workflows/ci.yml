@@ -60,16 +60,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [seeds, mutations, stress, lustre-versions, site, soak, upgrade, released, packages, rhel8, release, features, rustdoc, oldest-rust]
+        job: [seeds, mutations, stress, lustre-versions, site, soak, upgrade, released, packages, rhel8, release, features, rustdoc]
     uses: ./.github/workflows/job.yml
     with:
       name: long-${{ matrix.job }}
       command: .ci/run --only ${{ matrix.job }}
-
-  # Quick enough for every change, unlike the other long jobs.
-  oldest-rust:
-    if: github.event_name != 'schedule' && inputs.full != true
-    uses: ./.github/workflows/job.yml
-    with:
-      name: oldest-rust
-      command: .ci/run --only oldest-rust

@@ -25,8 +25,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 75
     container:
-      # Debian 12. The Rust version is fixed, because a new one can add lints.
-      image: rust:1.95-bookworm
+      # Debian 12. The Rust version is the oldest supported one. A newer one can add lints.
+      image: rust:1.100-bookworm
       # The tests create network namespaces, mounts and cgroups. They kill processes, so process 1 must reap orphans.
       options: --privileged --cgroupns=host --init
       # Loop devices that are created after the start of the container appear only in the host's /dev.

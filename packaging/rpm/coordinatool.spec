@@ -51,8 +51,8 @@ License:        MIT OR Apache-2.0
 Source0:        coordinatool-%{version}.tar.gz
 BuildRequires:  gcc
 # On RHEL, these come with rust-toolset. With Rust from rustup, run rpmbuild with --nodeps.
-BuildRequires:  cargo >= 1.88
-BuildRequires:  rust >= 1.88
+BuildRequires:  cargo >= 1.100
+BuildRequires:  rust >= 1.100
 
 %description
 The HSM coordinator registers as the copytool of a Lustre file system and dispatches its requests to movers by tag, host,

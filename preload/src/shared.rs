@@ -284,7 +284,7 @@ impl Shared {
     pub(crate) fn end_remove(&self, key: &RequestKey) {
         // A parent and its child can both end the same action, so the counter may be zero already.
         let _ =
-            self.running_removes(key).fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));
+            self.running_removes(key).try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));
     }
 
     /// Blocks a request from beginning, so that its cancel can be acknowledged. Returns false if it is a

@@ -11,7 +11,7 @@ const CHANNEL: &str = "conda-forge";
 /// These programs accept the same arguments. The fastest comes first.
 const INSTALLERS: [&str; 3] = ["micromamba", "mamba", "conda"];
 /// The version of `py-rattler`, the conda project's installer library. It is used if no installer is in `PATH`.
-const RATTLER_VERSION: &str = "0.28.0";
+const RATTLER_VERSION: &str = "0.30.2";
 
 /// A program, and the conda-forge package that provides it.
 pub struct Tool {

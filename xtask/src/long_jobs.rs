@@ -40,7 +40,6 @@ pub const LONG_JOBS: &[LongJob] = &[
         name: "rustdoc",
         script: "RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --keep-going",
     },
-    LongJob { name: "oldest-rust", script: "cargo xtask oldest-rust" },
 ];
 
 /// The abbreviated id of a git commit.
@@ -188,5 +187,12 @@ mod tests {
         for list in [format!("area: [{}]", areas.join(", ")), format!("job: [{}]", jobs.join(", "))] {
             assert!(workflow.contains(&list), "the workflow lacks `{list}`");
         }
+    }
+
+    #[test]
+    fn the_workflow_uses_the_oldest_supported_rust() {
+        let workflow = workspace::read(workspace::root().join(".github/workflows/job.yml")).unwrap();
+        let image = concat!("image: rust:", env!("CARGO_PKG_RUST_VERSION"), "-");
+        assert!(workflow.contains(image), "the workflow lacks `{image}`");
     }
 }

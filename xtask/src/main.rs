@@ -13,7 +13,6 @@ mod fuzz;
 mod long_jobs;
 mod man;
 mod mutate;
-mod oldest_rust;
 mod pip;
 mod process;
 mod shellcheck;
@@ -72,7 +71,6 @@ Usage: cargo xtask COMMAND
   deny                       Check the licenses, sources and security advisories of the dependencies
   features                   Check that each feature builds alone
   man                        Regenerate the commands and options in the man pages
-  oldest-rust                Check the workspace with the oldest supported Rust
   record                     Write the results of the long jobs into docs/status.md
   shellcheck                 Check all shell scripts
   sysroot                    Install the C library of RHEL 8 as target/rhel8/sysroot
@@ -116,7 +114,6 @@ fn run() -> Result {
         "fuzz" => fuzz::run(args),
         "man" => args.finish().and_then(|()| man::run()),
         "mutate" => mutate::run(args),
-        "oldest-rust" => args.finish().and_then(|()| oldest_rust::run()),
         "record" => args.finish().and_then(|()| long_jobs::record()),
         "shellcheck" => args.finish().and_then(|()| shellcheck::run()),
         "sim" => sim::run(args),

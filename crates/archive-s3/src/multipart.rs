@@ -7,7 +7,6 @@
 //! A *receipt* is the ETag and the SHA-256 that the server returns for a part or an object that it has
 //! stored.
 
-use std::convert::Infallible;
 use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -158,7 +157,7 @@ impl<'a> Upload<'a> {
                 let mut chunks = read_chunks();
                 let feed_body = async move {
                     while let Some(chunk) = session.blocking(|| chunks.next()) {
-                        if sender.send(Ok::<_, Infallible>(Frame::data(chunk?))).await.is_err() {
+                        if sender.send(Ok::<_, !>(Frame::data(chunk?))).await.is_err() {
                             // The connection is closed. `send` below returns the cause.
                             break;
                         }

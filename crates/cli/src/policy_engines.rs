@@ -55,7 +55,7 @@ pub(crate) fn exec(verb: &PolicyCommand, args: &[OsString]) -> CommandResult {
     }
 
     // This returns only after it has printed an error.
-    exec_with(POLICY_ENGINE, &args);
+    let _ = exec_with(POLICY_ENGINE, &args);
     Ok(Outcome::Failed)
 }
 

@@ -84,12 +84,12 @@ pub(crate) fn run(program: Program, args: Vec<OsString>) -> ExitCode {
 
     // To a monitoring system, the usual code 2 would mean that the site is in a critical state.
     if args.iter().any(|word| word == "--nagios") {
-        usage(&error);
+        let _ = usage(&error);
         return nagios::report_unknown("invalid arguments");
     }
     // `psk` exits with 1 after a usage error, as it did in earlier releases.
     if first_word(&args) == "psk" {
-        usage(&error);
+        let _ = usage(&error);
         return ExitCode::FAILURE;
     }
     match program {

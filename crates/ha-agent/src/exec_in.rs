@@ -5,7 +5,6 @@
 //! the operation runs outside it. Without cgroups, FILE is `-PID`, where PID is the agent that must be the
 //! child's parent. The child records its pid and start time in PIDFILE, unless PIDFILE is `-`.
 
-use std::convert::Infallible;
 use std::ffi::{CString, OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
@@ -32,7 +31,7 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-fn exec_program(mut arguments: impl Iterator<Item = OsString>) -> Result<Infallible> {
+fn exec_program(mut arguments: impl Iterator<Item = OsString>) -> Result<!> {
     ensure_tracked(&arguments.next().ok_or("missing cgroup argument")?)?;
 
     let pid_file = arguments.next().ok_or("missing pid file argument")?;

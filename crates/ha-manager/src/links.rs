@@ -1,7 +1,6 @@
 //! Connections to agents.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -156,7 +155,7 @@ async fn follow_renewal(
     request: &ConnectRequest,
     endpoint: Option<Endpoint>,
     expiry: &RefCell<Option<Expiry>>,
-) -> Infallible {
+) -> ! {
     loop {
         tokio::time::sleep(RENEWAL_CHECK_INTERVAL).await;
 

@@ -28,7 +28,7 @@ pub(crate) async fn run(manager: Manager) {
 
 /// Passes the alerts and new events to each configured receiver, until the manager stops. Events from before
 /// this call are not sent. The receivers are updated after each reload.
-async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallible, Stopping> {
+async fn notify_until_stopped(manager: Manager) -> Result<!, Stopping> {
     let clock = Clock::new();
     let mut changes = manager.changes();
     let (_old_events, mut events_seen) = manager.events(events_after(0)).await?;

@@ -74,7 +74,7 @@ impl Tenure {
     pub fn extend(&self, valid_until: Mono) {
         if self.is_valid() {
             // The update fails only if another thread has just ended the term.
-            let _ = self.0.valid_until.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |old| {
+            let _ = self.0.valid_until.try_update(Ordering::SeqCst, Ordering::SeqCst, |old| {
                 if old == ENDED { None } else { Some(valid_until.0) }
             });
         }

@@ -1,7 +1,6 @@
 //! Server-sent event streams for both APIs. The number of followers (subscribed clients) and the queue of
 //! each follower are bounded.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::response::sse::{Event, KeepAlive, Sse};
@@ -30,7 +29,7 @@ impl Default for Followers {
 
 /// The sending side of one client's event stream.
 #[derive(Debug)]
-pub struct Follower(mpsc::Sender<Result<Event, Infallible>>);
+pub struct Follower(mpsc::Sender<Result<Event, !>>);
 
 impl Follower {
     /// Sends an event, waiting while the client's queue is full. Returns false if the client has

@@ -232,8 +232,8 @@ unsafe fn finish_volatile(action: &hsm_copyaction_private) -> c_int {
         let attributes = ptr::addr_of!(action.statx).cast::<libc::statx>().read_unaligned();
         let mut times = [0u64; 6];
         let stamps = [attributes.stx_atime, attributes.stx_mtime, attributes.stx_ctime];
-        for (pair, stamp) in times.chunks_exact_mut(2).zip(stamps) {
-            pair.copy_from_slice(&[stamp.tv_sec as u64, u64::from(stamp.tv_nsec)]);
+        for (pair, stamp) in times.as_chunks_mut().0.iter_mut().zip(stamps) {
+            *pair = [stamp.tv_sec as u64, u64::from(stamp.tv_nsec)];
         }
         lustre_ioctl(action.data_fd, FUTIMES_3, &mut times)
     }

@@ -172,31 +172,23 @@ pub fn progress(action: &hsm_copyaction_private, stage: Stage, total: u64, curre
     write(members);
 }
 
-fn errno_text(error: c_int) -> String {
+pub(crate) fn errno_text(error: c_int) -> String {
     // SAFETY: `strerror` returns a C string, which is copied immediately.
     unsafe { CStr::from_ptr(libc::strerror(error)) }.to_string_lossy().into_owned()
 }
 
-/// Returns 1 if the event FIFO is open, otherwise 0. Called from C.
-#[unsafe(no_mangle)]
-extern "C" fn lustre_sim_events_open() -> c_int {
-    c_int::from(fifo_fd().is_some())
-}
+/// Writes a log message as an event.
+pub(crate) fn log(level: c_int, err: c_int, text: &str) {
+    if fifo_fd().is_none() {
+        return;
+    }
 
-/// Writes a log message as an event. Called from C.
-///
-/// # Safety
-/// `text` must be a C string.
-#[unsafe(no_mangle)]
-unsafe extern "C" fn lustre_sim_event_log(level: c_int, err: c_int, text: *const c_char) {
     const LEVELS: [&str; 7] = ["OFF", "FATAL", "ERROR", "WARN", "NORMAL", "INFO", "DEBUG"];
     let name = usize::try_from(level & 7).ok().and_then(|i| LEVELS.get(i)).copied().unwrap_or("UNKNOWN");
-    // SAFETY: the caller guarantees that the argument is a valid C string.
-    let text = unsafe { CStr::from_ptr(text) }.to_string_lossy();
     let mut members = vec![
         member("event_type", quoted("LOGGED_MESSAGE")),
         member("level", quoted(name)),
-        member("message", quoted(&text)),
+        member("message", quoted(text)),
     ];
     if level & messages::NO_ERRNO == 0 {
         members.push(member("error", quoted(&errno_text(err.abs()))));

@@ -55,7 +55,7 @@ impl Layout {
         let count = u16::from_ne_bytes(bytes.get(28..30)?.try_into().ok()?);
         let pool = if magic == MAGIC_V3 { bytes.get(V1_HEADER_BYTES..V3_HEADER_BYTES)? } else { &[] };
         let pool = &pool[..pool.iter().position(|b| *b == 0).unwrap_or(pool.len())];
-        let objects = bytes.get(head..)?.chunks_exact(24);
+        let objects = bytes.get(head..)?.as_chunks::<24>().0.iter();
         let osts = objects.map(|o| u32::from_ne_bytes([o[20], o[21], o[22], o[23]])).collect();
         Some(Self {
             stripe_count: u64::from(count),

@@ -144,7 +144,7 @@ impl Client {
             let error = io::ErrorKind::UnexpectedEof.into();
             return Err(ClientError::Io { context, error });
         }
-        Ok(answer.chunks_exact(4).map(|c| u32::from_ne_bytes([c[0], c[1], c[2], c[3]])).collect())
+        Ok(answer.as_chunks().0.iter().map(|&word| u32::from_ne_bytes(word)).collect())
     }
 
     /// Returns the FID of a file. The server assigns the FID on first use.

@@ -237,8 +237,8 @@ fn hex_bytes(text: &str) -> Option<Box<[u8]>> {
         return None;
     }
     let digit = |byte: u8| char::from(byte).to_digit(16);
-    let pair = |pair: &[u8]| u8::try_from(digit(pair[0])? * 16 + digit(pair[1])?).ok();
-    digits.chunks_exact(2).map(pair).collect()
+    let pair = |&[high, low]: &[u8; 2]| u8::try_from(digit(high)? * 16 + digit(low)?).ok();
+    digits.as_chunks().0.iter().map(pair).collect()
 }
 
 /// Parses consecutive lines of a listing. It is stateful because a heading on an earlier line may name the

@@ -1,6 +1,5 @@
 //! The HTTP server. It serves metrics from the latest stored readings and never waits for a source.
 
-use std::convert::Infallible;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -171,7 +170,7 @@ async fn serve_http(
     content: &Content,
 ) -> io::Result<()> {
     let service = service_fn(|request: Request<Incoming>| async move {
-        Ok::<_, Infallible>(route(&request, access, role, content).await)
+        Ok::<_, !>(route(&request, access, role, content).await)
     });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::Assign;
 use rusqlite::{ErrorCode, OpenFlags, ToSql, params_from_iter};
 use rustix::fs::{FlockOperation, flock};
 
@@ -71,7 +71,7 @@ impl Sqlite {
             result => result.map_err(io::Error::from)?,
         }
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let inner = rusqlite::Connection::open_with_flags(&self.path, flags)?;
+        let mut inner = rusqlite::Connection::open_with_flags(&self.path, flags)?;
         inner.busy_handler(Some(wait_while_busy))?;
         inner.set_prepared_statement_cache_capacity(32);
         inner.execute_batch(&format!(
@@ -193,12 +193,12 @@ fn drain(mut rows: rusqlite::Rows<'_>, sink: Sink<'_>) -> Result {
 }
 
 impl ToSql for Value<'_> {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
-        Ok(ToSqlOutput::Borrowed(match *self {
-            Self::Integer(number) => ValueRef::Integer(number),
-            Self::Bytes(bytes) => ValueRef::Blob(bytes),
-            Self::Text(text) => ValueRef::Text(text.as_bytes()),
-        }))
+    fn to_sql(&self, parameter: Assign<'_>) -> rusqlite::Result<()> {
+        match *self {
+            Self::Integer(number) => parameter.assign_int(number),
+            Self::Bytes(bytes) => parameter.assign_transient_blob(bytes),
+            Self::Text(text) => parameter.assign_transient_text(text),
+        }
     }
 }
 

@@ -478,6 +478,21 @@ mod tests {
         assert!(pasted[0].place.line == 1 && pasted[0].hint.is_some(), "{pasted:?}");
     }
 
+    /// The YAML specification forbids these, but released versions have read them.
+    #[test]
+    fn lax_yaml_stays_readable() {
+        let table = [
+            ("a:\n  - 'x\n  y'\n", "x y"),
+            ("a: [>1G]\n", ">1G"),
+            ("a: [|x]\n", "|x"),
+            ("# \u{c}\na: [x] # it\u{92}s\n", "x"),
+        ];
+        for (text, expected) in table {
+            let root = parse(text, 0).expect(text);
+            assert_eq!(root.get("a").and_then(Node::items).unwrap()[0].text(), Some(expected));
+        }
+    }
+
     #[test]
     fn every_duplicate_key_is_reported() {
         let found = faults("a: 1\nb:\n- c: 1\n- d: 1\n  d: 2\na: 3\n");

@@ -95,6 +95,6 @@ impl<T: FromAnswer> FromAnswer for Vec<T> {
 impl FromAnswer for BTreeMap<String, String> {
     fn from_answer(answer: Answer) -> Option<Self> {
         let words = Vec::<String>::from_answer(answer)?;
-        Some(words.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+        Some(words.as_chunks().0.iter().map(|[name, value]| (name.clone(), value.clone())).collect())
     }
 }

@@ -7,7 +7,7 @@ use crate::process::{CommandExt, command};
 use crate::{Result, workspace};
 
 /// The version is pinned, because a new version can add rules.
-const VERSION: &str = "4.14.1";
+const VERSION: &str = "4.14.2";
 
 /// Installs axe-core in the build directory, where `crates/web/tests/support/browser.rs` reads it.
 pub fn install() -> Result {

@@ -1,7 +1,6 @@
 //! Submits commands to the HA manager, waits for them and reports their progress.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use coordinatool_cli_common::api::{Api, ApiError, Failure};
@@ -260,7 +259,7 @@ async fn report_until_complete(
     });
     let result = tokio::select! {
         result = waiting => result,
-        never = show_bar(api, id) => match never {},
+        never = show_bar(api, id) => never,
     };
 
     match &result {
@@ -272,8 +271,8 @@ async fn report_until_complete(
 
 /// Displays a progress bar over a command's jobs until the future is dropped. A command without jobs, such as
 /// `move`, gets a spinner. Does nothing if standard error is not a terminal.
-async fn show_bar(api: &Api, id: CommandId) -> Infallible {
-    let Some(bar) = Bar::start() else { return std::future::pending().await };
+async fn show_bar(api: &Api, id: CommandId) -> ! {
+    let Some(bar) = Bar::start() else { std::future::pending::<!>().await };
     bar.set_message(&format!("waiting for command {id}"));
     loop {
         sleep(BAR_INTERVAL).await;

@@ -200,7 +200,7 @@ impl Engine {
         let name = resource.map_or(entry.spec.id.as_str(), |resource| resource.group.as_str());
         let interval = self.interval(definition, host);
         let slot = hash_offset(
-            name.bytes().chain([b' ']).chain(host.as_str().bytes()),
+            name.bytes().chain(*b" ").chain(host.as_str().bytes()),
             Duration::from_nanos(MONITOR_SLOTS.into()),
         );
         let offset = interval / MONITOR_SLOTS * slot.subsec_nanos();

@@ -4,7 +4,6 @@
 //! The standby puts [`SentFiles`] as JSON in front of the request body, and their length in bytes into
 //! [`FILES_LENGTH`]. The leader removes both before the limit on request bodies applies.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,9 +39,9 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct FilesFromStandby(pub(super) Option<Arc<SentFiles>>);
 
 impl<S: Sync> FromRequestParts<S> for FilesFromStandby {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         Ok(Self(parts.extensions.get().cloned()))
     }
 }

@@ -5,7 +5,6 @@
 //! instead. An event may be sent before the change that it describes is durable.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use axum::extract::{Query, State};
@@ -173,7 +172,7 @@ impl Subscription {
         context: &Context,
         mut core_events: broadcast::Receiver<FeedEvent>,
         mut alerts: watch::Receiver<AlertCheck>,
-    ) -> Result<Infallible, StreamEnded> {
+    ) -> Result<!, StreamEnded> {
         // Query the status directly, because the alerts published for other subscribers may be stale.
         if let Ok(status) = status::gather(context).await {
             self.send_alert_changes(status.now, &status.alerts).await?;

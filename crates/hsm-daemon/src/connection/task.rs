@@ -3,7 +3,6 @@
 //! The *shell* passes the messages to the coordinator's core, and puts the core's replies into the
 //! connection's *outbox*.
 
-use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -178,7 +177,7 @@ impl Task {
     /// Serves the connection. Each iteration sends what it can, and then does the first thing that is
     /// possible: handling messages, reading, or waiting. It returns only with the cause of the connection's
     /// end.
-    async fn run(&mut self) -> Result<Infallible, CloseCause> {
+    async fn run(&mut self) -> Result<!, CloseCause> {
         loop {
             if let Some(reason) = self.connection.close_reason.get() {
                 return Err(CloseCause::Closed(reason));

@@ -5,7 +5,6 @@
 //! on one file in Lustre. The election's code calls that file the *witness*.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::io;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
@@ -106,7 +105,7 @@ impl Elector {
     }
 
     /// Passes events to the election forever: the results of the worker threads, and a tick at each deadline.
-    pub(crate) async fn run(&self, mut results: UnboundedReceiver<Event>) -> Infallible {
+    pub(crate) async fn run(&self, mut results: UnboundedReceiver<Event>) -> ! {
         loop {
             let deadline = self.election.borrow().next_deadline();
             tokio::select! {

@@ -7,7 +7,6 @@
 //! While no daemon is active, connections wait in the listen queue, so that they are served as soon as one
 //! is.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -82,7 +81,7 @@ pub(crate) async fn serve(
     plain: Option<&std::net::TcpListener>,
     tls: Option<&std::net::TcpListener>,
     mut view: watch::Receiver<View>,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     let mut peers = Peers::default();
     let mut forwarded_epoch = None;
     loop {

@@ -3,7 +3,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -128,7 +127,7 @@ impl Handshakes {
 
         let accepting = accept_each(listener, |stream, address| {
             self.start_handshake(stream, address);
-            Ok::<(), Infallible>(())
+            Ok::<(), !>(())
         });
         tokio::select! {
             () = accepting => {}

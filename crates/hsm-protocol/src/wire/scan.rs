@@ -3,7 +3,7 @@
 //! Most traffic consists of numbers and strings without escapes. In such text, only quotes and brackets
 //! determine where an object ends, and a few instructions locate them in a whole block.
 
-use wide::{CmpEq, CmpGt, CmpLt, i8x16};
+use wide::i8x16;
 
 /// Size of a block in bytes.
 pub(super) const BLOCK_BYTES: usize = 64;
@@ -28,14 +28,15 @@ impl Block {
         let mut block = Self::default();
         let (parts, _) = bytes.as_chunks::<16>();
         for (i, part) in parts.iter().enumerate() {
-            let bytes = i8x16::new(part.map(|byte| byte as i8));
-            let is = |byte: u8| bytes.cmp_eq(i8x16::splat(byte as i8));
+            let bytes = i8x16::from_array(part.map(|byte| byte as i8));
+            let is = |byte: u8| bytes.simd_eq(i8x16::splat(byte as i8));
             // Setting bit 0x20 maps `[` and `]` to `{` and `}`, so two comparisons find all four.
             let braced = bytes | i8x16::splat(0x20);
-            let brackets = braced.cmp_eq(i8x16::splat(b'{' as i8)) | braced.cmp_eq(i8x16::splat(b'}' as i8));
+            let brackets =
+                braced.simd_eq(i8x16::splat(b'{' as i8)) | braced.simd_eq(i8x16::splat(b'}' as i8));
             let from_plus_to_colon =
-                bytes.cmp_gt(i8x16::splat(b'+' as i8 - 1)) & bytes.cmp_lt(i8x16::splat(b':' as i8 + 1));
-            let bits = |found: i8x16| u64::from(found.move_mask() as u16) << (16 * i);
+                bytes.simd_gt(i8x16::splat(b'+' as i8 - 1)) & bytes.simd_lt(i8x16::splat(b':' as i8 + 1));
+            let bits = |found: i8x16| u64::from(found.to_bitmask() as u16) << (16 * i);
             block.quotes |= bits(is(b'"'));
             block.backslashes |= bits(is(b'\\'));
             block.braces |= bits(is(b'{'));

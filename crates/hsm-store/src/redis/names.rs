@@ -142,10 +142,10 @@ pub fn field_bytes(cookie: u64, fid: Fid) -> [u8; FIELD_BYTES] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut text = [0; FIELD_BYTES];
     let tail = u64::from(fid.oid) << 32 | u64::from(fid.ver);
-    for (digits, value) in text.chunks_exact_mut(16).zip([cookie, fid.seq, tail]) {
-        for (two, byte) in digits.chunks_exact_mut(2).zip(value.to_be_bytes()) {
-            two[0] = DIGITS[usize::from(byte >> 4)];
-            two[1] = DIGITS[usize::from(byte & 15)];
+    for (digits, value) in text.as_chunks_mut::<16>().0.iter_mut().zip([cookie, fid.seq, tail]) {
+        for ([high, low], byte) in digits.as_chunks_mut().0.iter_mut().zip(value.to_be_bytes()) {
+            *high = DIGITS[usize::from(byte >> 4)];
+            *low = DIGITS[usize::from(byte & 15)];
         }
     }
     text

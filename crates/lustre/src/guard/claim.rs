@@ -51,7 +51,7 @@ impl Claim {
         if claim.archives_text().len() > MAX_ARCHIVES_BYTES
             && let (Some(first), Some(last)) = (archive_ids.iter().min(), archive_ids.iter().max())
         {
-            claim.archives = vec![*first..=*last];
+            claim.archives = vec![RangeInclusive::new(*first, *last)];
         }
         claim
     }

@@ -1,6 +1,5 @@
 //! The `clients` source: the clients that are connected to this server's targets.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use coordinatool_observer_api::activity::{ConnectedClients, TargetActivity};
@@ -58,7 +57,7 @@ fn read_target(
     // are always `Ok`.
     let entries =
         nids.iter().filter_map(|nid| Some(Entry::of_client(nid, &read_stats(parameters, &exports, nid)?)));
-    let Ok(mut ranked) = ranker.rank_target(name, now, entries.map(Ok::<_, Infallible>));
+    let Ok(mut ranked) = ranker.rank_target(name, now, entries.map(Ok::<_, !>));
     if ranked.exceeds_limit {
         parameters.note_problem(format!("too many clients on {name} to rank all of them"));
     }

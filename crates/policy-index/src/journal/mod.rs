@@ -7,7 +7,6 @@
 pub mod format;
 mod writer;
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -34,8 +33,8 @@ pub struct Journal {
     path: PathBuf,
     health: Arc<Mutex<Health>>,
     /// Neither channel carries a message. Each signals by disconnecting.
-    stop: Option<Sender<Infallible>>,
-    stopped: Mutex<Receiver<Infallible>>,
+    stop: Option<Sender<!>>,
+    stopped: Mutex<Receiver<!>>,
 }
 
 #[derive(Debug)]
@@ -86,7 +85,7 @@ impl Drop for Journal {
 /// Copies changed records of deleted files from the index to the journal file, until `stop` is disconnected,
 /// or until another engine has taken over. The time and the error of each step go to `health`, for the
 /// status.
-fn run(mut writer: Writer, health: &Mutex<Health>, stop: &Receiver<Infallible>) {
+fn run(mut writer: Writer, health: &Mutex<Health>, stop: &Receiver<!>) {
     loop {
         let result = writer.step();
         let previous_error = health.lock().error.clone();

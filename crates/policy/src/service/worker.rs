@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -27,7 +26,7 @@ const RECOVERY_TIME: Duration = Duration::from_secs(5);
 struct Handle {
     job: Job,
     /// Dropping the sender stops the thread after its current step.
-    keep_running: Option<Sender<Infallible>>,
+    keep_running: Option<Sender<!>>,
     thread: JoinHandle<()>,
 }
 
@@ -76,7 +75,7 @@ struct Worker {
     job: Job,
     engine: Arc<Engine>,
     term: Arc<Term>,
-    keep_running: Receiver<Infallible>,
+    keep_running: Receiver<!>,
 }
 
 impl Worker {

@@ -111,8 +111,8 @@ impl Master {
     async fn query(bundle: &Bundle) -> Result<Self> {
         let reply = ask(bundle, &bundle.host, SENTINEL_PORT, &["SENTINEL", "MASTER", MASTER_NAME]).await?;
         let field = |name: &str| {
-            let pair = reply.chunks_exact(2).find(|pair| pair[0] == name);
-            pair.map(|pair| pair[1].as_str()).ok_or_else(|| format!("Sentinel does not report {name}"))
+            let pair = reply.as_chunks().0.iter().find(|[key, _]| key == name);
+            pair.map(|[_, value]| value.as_str()).ok_or_else(|| format!("Sentinel does not report {name}"))
         };
         Ok(Self {
             is_up: field("flags")? == "master",

@@ -27,8 +27,8 @@ pub(super) async fn boot_mounts(points: &BTreeSet<String>) -> Result<BTreeMap<St
     let properties = show(&units, "--property=RequiredBy,WantedBy").await?;
 
     let mut mounts = BTreeMap::new();
-    for (point, pair) in points.iter().zip(properties.chunks_exact(2)) {
-        let [by_mount, by_automount] = [&pair[0], &pair[1]].map(|text| targets_that_start(text));
+    for (point, pair) in points.iter().zip(properties.as_chunks().0) {
+        let [by_mount, by_automount] = pair.each_ref().map(|text| targets_that_start(text));
         if !by_automount.is_empty() {
             mounts.insert(point.clone(), BootMount::OnDemand);
         } else if by_mount.contains(&"local-fs.target") {

@@ -1,6 +1,5 @@
 //! A TLS endpoint that reloads its certificates when their files change.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -79,7 +78,7 @@ impl Endpoint {
         let config = self
             .refreshed_identity()
             .await?
-            .server_config_for(|_| Ok::<(), Infallible>(()))
+            .server_config_for(|_| Ok::<(), !>(()))
             .map_err(io::Error::other)?;
         accept(config, stream).await.map_err(|error| self.with_cause(error))
     }

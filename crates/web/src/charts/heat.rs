@@ -1,7 +1,7 @@
 //! Renders heat maps as indexed PNG images with one pixel per cell. The browser scales them up.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use png::{ColorType, Compression, Encoder};
 use serde_json::json;
 
@@ -49,9 +49,9 @@ pub(crate) struct HeatMap<'a> {
     pub row_parameter: &'a str,
 }
 
-impl Render for HeatMap<'_> {
+impl ToHtml for HeatMap<'_> {
     /// Renders the cells as one stretched image, with the row names and with a time axis or column names.
-    fn render(&self) -> Markup {
+    fn append_html_to(&self, output: &mut Output) {
         let (grid, column_names) = match self.columns {
             Columns::Times(grid) => (Some(grid), &[][..]),
             Columns::Names(names) => (None, names),
@@ -67,7 +67,7 @@ impl Render for HeatMap<'_> {
         });
 
         let cells = image(self.rows, self.levels);
-        html! {
+        output.push(html! {
             div.heat {
                 (self.row_labels())
                 svg width="100%" height=(self.height_pixels()) aria-hidden="true" data-map=(data)
@@ -76,7 +76,7 @@ impl Render for HeatMap<'_> {
                 }
                 @if let Some(grid) = grid { (time_axis(grid)) } @else { (column_labels(column_names)) }
             }
-        }
+        });
     }
 }
 
@@ -93,7 +93,7 @@ impl HeatMap<'_> {
     }
 
     /// If there is no space for all labels, only every n-th row has one.
-    fn row_labels(&self) -> Markup {
+    fn row_labels(&self) -> Html {
         let height = self.height_pixels();
         let label_spacing = ROW_HEIGHT_PIXELS * if self.has_space_for_all_labels() { 1 } else { 3 };
         let rows_per_label = (label_spacing * self.rows.len()).div_ceil(height.max(1)).max(1);
@@ -110,7 +110,7 @@ impl HeatMap<'_> {
     }
 }
 
-fn column_labels(names: &[&str]) -> Markup {
+fn column_labels(names: &[&str]) -> Html {
     html! {
         @if names.len() <= MAX_LABELS {
             svg.axis.upright.few[names.len() <= 10] width="100%" height="64" {
@@ -176,7 +176,7 @@ impl Scale {
             .collect()
     }
 
-    fn legend(&self, levels: &[Level]) -> Markup {
+    fn legend(&self, levels: &[Level]) -> Html {
         html! {
             p.note {
                 "0 " img.scale alt="to" src=[image(&[("", (0..LEVELS).collect())], levels)];
@@ -188,7 +188,7 @@ impl Scale {
 
 /// Renders a heat map with one row per group and one column per time step. With thousands of rows a single
 /// row is hardly visible, so outliers are repeated at the top.
-pub(crate) fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Url) -> Markup {
+pub(crate) fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Url) -> Html {
     let values: Vec<_> = groups.iter().map(Group::total).collect();
     let scale = Scale::of(&values, unit);
     let rows = scale.rows(groups, &values);
@@ -251,7 +251,7 @@ fn means_from<'a>(first_point: usize, groups: &'a [Group], values: &[Vec<f32>]) 
 }
 
 /// Renders a heat map of averages, with one row per group and one column per metric.
-pub(crate) fn of_means(groups: &[Group], metrics: &[Metric], page: &Url) -> Markup {
+pub(crate) fn of_means(groups: &[Group], metrics: &[Metric], page: &Url) -> Html {
     let means = |group: &Group| {
         group.values.iter().map(|values| Aggregation::Mean.of(values.iter().copied())).collect()
     };

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Series, grid_for_script, time_axis};
 use crate::history::Grid;
@@ -20,7 +20,7 @@ pub(crate) enum Style {
 
 /// Renders all series with their axes and a legend. The value axis runs from 0 to the rounded-up maximum,
 /// which is that of the sum for stacked areas. A NaN leaves a gap.
-pub(crate) fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, style: Style) -> Markup {
+pub(crate) fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, style: Style) -> Html {
     let mut heights: Vec<Vec<f32>> = all.iter().map(|series| series.values.to_vec()).collect();
     if style == Style::StackedAreas {
         stack(&mut heights);
@@ -54,7 +54,7 @@ pub(crate) fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, style: Style) -
     }
 }
 
-fn value_axis(unit: Unit, axis_max: f32) -> Markup {
+fn value_axis(unit: Unit, axis_max: f32) -> Html {
     html! {
         text.value x="-5" y="0" dy="4" { (unit.show(axis_max)) " " }
         text.value x="-5" y="50%" dy="4" { (unit.show(axis_max / 2.0)) " " }
@@ -63,7 +63,7 @@ fn value_axis(unit: Unit, axis_max: f32) -> Markup {
 }
 
 /// `live.js` reads `data-values` to show the values under the pointer.
-fn legend(all: &[Series<'_>], unit: Unit) -> Markup {
+fn legend(all: &[Series<'_>], unit: Unit) -> Html {
     html! {
         ul.legend {
             @for (index, series) in all.iter().enumerate() {

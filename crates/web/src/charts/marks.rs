@@ -1,7 +1,7 @@
 //! Marks incidents above a chart that has a time axis.
 
 use coordinatool_base::host_name::is_same_host;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::percent;
 use crate::alerts::{Fault, severity_name};
@@ -20,9 +20,9 @@ const MIN_WIDTH: f32 = 0.02;
 
 /// Renders a bar for the duration of each incident, with a line at its beginning. The marks are hidden from
 /// screen readers like the chart itself; the Incidents page has the same links.
-pub(crate) fn draw(incidents: &Incidents, widget: &Widget, grid: &Grid) -> Markup {
+pub(crate) fn draw(incidents: &Incidents, widget: &Widget, grid: &Grid) -> Html {
     if !matches!(widget.chart, Chart::Line | Chart::Area | Chart::Heat) {
-        return Markup::default();
+        return Html::default();
     }
 
     let relevant = incidents.records.iter().rev().filter(|record| is_relevant(record, widget, grid));
@@ -74,7 +74,7 @@ fn involves_target_of(kind: ObjectKind, record: &IncidentRecord) -> bool {
     record.targets.iter().any(|name| split_name(name).is_some_and(|(of_target, _)| of_target == kind))
 }
 
-fn mark(record: &IncidentRecord, grid: &Grid) -> Markup {
+fn mark(record: &IncidentRecord, grid: &Grid) -> Html {
     let left = position(record.began, grid);
     let right = record.ended.map_or(1.0, |ended| position(ended, grid));
     let width = (right - left).max(MIN_WIDTH);

@@ -7,7 +7,7 @@ mod line;
 pub(crate) mod marks;
 mod partial;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use self::line::Style;
 use crate::history::Grid;
@@ -50,7 +50,7 @@ impl Series<'_> {
 }
 
 /// Renders a widget. Each group links to `page`, with the group's name as the `name` parameter.
-pub(crate) fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Url) -> Markup {
+pub(crate) fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Url) -> Html {
     if groups.iter().flat_map(|group| &group.values).flatten().all(|value| value.is_nan()) {
         return html! { p.empty { "No data for this time range." } };
     }
@@ -80,7 +80,7 @@ fn ranked_series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
 }
 
 /// Renders as many series as fit into a chart, with a note if there are more.
-fn top_series(widget: &Widget, groups: &[Group], render: impl FnOnce(&[Series<'_>]) -> Markup) -> Markup {
+fn top_series(widget: &Widget, groups: &[Group], render: impl FnOnce(&[Series<'_>]) -> Html) -> Html {
     let all = ranked_series(widget, groups);
     let shown = &all[..all.len().min(MAX_SERIES)];
     let included = shown.iter().filter(|series| series.group == widget.include).count();
@@ -97,7 +97,7 @@ fn top_series(widget: &Widget, groups: &[Group], render: impl FnOnce(&[Series<'_
 
 /// Renders stacked areas. The series that do not fit are combined into one, so that the stack still shows
 /// the true total.
-fn areas(mut ranked: Vec<Series<'_>>, unit: Unit, grid: &Grid) -> Markup {
+fn areas(mut ranked: Vec<Series<'_>>, unit: Unit, grid: &Grid) -> Html {
     if ranked.len() <= MAX_SERIES {
         return line::chart(&ranked, unit, grid, Style::StackedAreas);
     }
@@ -117,7 +117,7 @@ fn areas(mut ranked: Vec<Series<'_>>, unit: Unit, grid: &Grid) -> Markup {
     line::chart(&shown, unit, grid, Style::StackedAreas)
 }
 
-fn latest_values(all: &[Series<'_>], unit: Unit) -> Markup {
+fn latest_values(all: &[Series<'_>], unit: Unit) -> Html {
     html! {
         dl.numbers { @for series in all { div { dt { (series.name) } dd { (unit.show(series.last())) } } } }
     }
@@ -177,7 +177,7 @@ fn rank_value(metric: &Metric, values: &[f32]) -> f32 {
 }
 
 /// Renders named series as stacked areas.
-pub(crate) fn stacked(named: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> Markup {
+pub(crate) fn stacked(named: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> Html {
     if named.iter().flat_map(|(_, values)| values).all(|value| value.is_nan()) {
         return html! { p.empty { "No data for this time range." } };
     }
@@ -192,7 +192,7 @@ pub(crate) fn stacked(named: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> 
     line::chart(&all.collect::<Vec<_>>(), unit, grid, Style::StackedAreas)
 }
 
-fn bars(all: &[Series<'_>], unit: Unit, page: &Url) -> Markup {
+fn bars(all: &[Series<'_>], unit: Unit, page: &Url) -> Html {
     let top = unit.round_up(Aggregation::Max.of(all.iter().map(|series| series.rank_value)));
     html! {
         table.bars {
@@ -218,7 +218,7 @@ fn grid_for_script(grid: &Grid) -> String {
 }
 
 /// Renders the time axis of a chart, with labels at round times.
-fn time_axis(grid: &Grid) -> Markup {
+fn time_axis(grid: &Grid) -> Html {
     let length = grid.to() - grid.from;
     let step = LABEL_STEPS_SECONDS.into_iter().find(|step| length / step <= 4).unwrap_or(90 * DAY);
 
@@ -260,7 +260,8 @@ mod tests {
             for (include, is_shown) in [("", false), ("a-OST0000", true)] {
                 let url =
                     Url::new("?figure=requests&by=target").with("chart", chart).with("include", include);
-                let html = draw(&Widget::from_url(&url).unwrap(), &groups, &grid, &Url::default()).0;
+                let html =
+                    draw(&Widget::from_url(&url).unwrap(), &groups, &grid, &Url::default()).into_string();
                 assert_eq!(html.contains(">a-OST0000<"), is_shown, "{url}");
                 assert!(html.contains(">a-OST000f<"), "{url}");
             }

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::percent;
 use crate::history::Grid;
@@ -11,7 +11,7 @@ use crate::time::format_time;
 use crate::widget::{Chart, Group};
 
 /// Renders a note and, for a line chart, a bar above the affected times.
-pub(crate) fn marker(chart: Chart, groups: &[Group], grid: &Grid) -> Markup {
+pub(crate) fn marker(chart: Chart, groups: &[Group], grid: &Grid) -> Html {
     let mut spans = spans(groups, grid.points);
     if chart == Chart::Number {
         spans.retain(|span| span.end == grid.points);

@@ -1,7 +1,7 @@
 //! The pages on which administrators manage accounts and users change their password.
 
 use clap::ValueEnum;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::post_form;
@@ -40,7 +40,7 @@ fn account_cells(account: &Account, user: &User) -> Vec<Cell> {
 
 /// Renders the fields of the form that adds an account. The name, the role and the login method are filled in
 /// from `entered`, the fields of a rejected form. The password is not, so that it never appears in a page.
-fn new_account_fields(entered: &Url, has_proxy: bool) -> Markup {
+fn new_account_fields(entered: &Url, has_proxy: bool) -> Html {
     let mut methods = vec![(LoginMethod::Password, "Password"), (LoginMethod::Token, "Token, for a script")];
     if has_proxy {
         methods.push((LoginMethod::Proxy, "Reverse proxy"));
@@ -82,12 +82,12 @@ pub(crate) fn one(user: &User, account: &Account, proxy_role: Option<Role>) -> P
     Page::new(format!("Account {}", account.name), content)
 }
 
-fn account_form(user: &User, account: &Account, fields: Markup) -> Markup {
+fn account_form(user: &User, account: &Account, fields: Html) -> Html {
     post_form(user, &Url::of("/account", &account.name), html! { div.card.stack { (fields) } })
 }
 
 /// Renders the form that replaces the account's password or token.
-fn secret_form(user: &User, account: &Account) -> Markup {
+fn secret_form(user: &User, account: &Account) -> Html {
     let fields = match account.login_method() {
         // Users change their own password on the page "Change password", which checks the current password.
         LoginMethod::Password if account.name == user.name => {
@@ -106,7 +106,7 @@ fn secret_form(user: &User, account: &Account) -> Markup {
     account_form(user, account, fields)
 }
 
-fn removal_fields(account: &Account, proxy_role: Option<Role>) -> Markup {
+fn removal_fields(account: &Account, proxy_role: Option<Role>) -> Html {
     html! {
         label {
             "To remove the account, type " b { (account.name) } " "
@@ -170,7 +170,7 @@ pub(crate) fn with_result(page: Page, view: &View<'_>, problem: Option<&str>) ->
     Page::new(page.title, content)
 }
 
-fn role_field(chosen: Role) -> Markup {
+fn role_field(chosen: Role) -> Html {
     html! {
         label {
             "Role " select name="role" {
@@ -180,7 +180,7 @@ fn role_field(chosen: Role) -> Markup {
     }
 }
 
-fn new_password_fields() -> Markup {
+fn new_password_fields() -> Html {
     html! {
         label {
             "New password (at least " (MIN_PASSWORD_CHARS) " characters) "

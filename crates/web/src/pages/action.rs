@@ -2,7 +2,7 @@
 
 use std::io;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::configure::new_file_system;
 use super::parts::{message, post_form, selector_links};
@@ -59,7 +59,7 @@ pub(crate) fn page(
 }
 
 /// Renders links to the other actions on the same object. They do not inherit the options of this one.
-fn other_verbs(view: &View<'_>, user: &User, action: &Action) -> Markup {
+fn other_verbs(view: &View<'_>, user: &User, action: &Action) -> Html {
     let url = view.url.without(&["value", "force", "urgent"]);
     selector_links(
         &url,
@@ -69,7 +69,7 @@ fn other_verbs(view: &View<'_>, user: &User, action: &Action) -> Markup {
     )
 }
 
-fn options(view: &View<'_>, action: &Action) -> Markup {
+fn options(view: &View<'_>, action: &Action) -> Html {
     let values = action.choices.iter().map(|choice| (choice.value.as_str(), choice.label.as_str()));
     let force = if action.is_forced { "yes" } else { "" };
     let urgent = if action.skips_hsm_drain { "yes" } else { "" };
@@ -85,7 +85,7 @@ fn options(view: &View<'_>, action: &Action) -> Markup {
     }
 }
 
-fn effects(preview: &Preview) -> Markup {
+fn effects(preview: &Preview) -> Html {
     html! {
         @if !preview.consequences.is_empty() {
             h2 { "Expected effects" }
@@ -97,7 +97,7 @@ fn effects(preview: &Preview) -> Markup {
     }
 }
 
-fn confirmation(view: &View<'_>, action: &Action, reason: &str) -> Markup {
+fn confirmation(view: &View<'_>, action: &Action, reason: &str) -> Html {
     html! {
         label { "Reason (recorded in the history) " input name="reason" value=(reason) maxlength="250"; }
         @if let Some(name) = action.confirmation_name() {
@@ -114,7 +114,7 @@ fn confirmation(view: &View<'_>, action: &Action, reason: &str) -> Markup {
     }
 }
 
-fn back_button(view: &View<'_>, action: &Action) -> Markup {
+fn back_button(view: &View<'_>, action: &Action) -> Html {
     // For a new file system, return to the form with the same choice of disks.
     let previous = if action.disks.is_some() { view.url.at(new_file_system::PATH) } else { action.page() };
     html! { a.button href=(previous) { "Back" } }

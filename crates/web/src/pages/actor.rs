@@ -1,6 +1,6 @@
 //! The page of one job, user or client: its rates, history, operations and targets.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::{fact, link};
@@ -58,7 +58,7 @@ pub(crate) fn page(view: &View<'_>, kind: ActorKind) -> Option<Page> {
     Some(Page::new(format!("{} {label}", kind.title()), content))
 }
 
-fn idle_note(actor: &Actor) -> Markup {
+fn idle_note(actor: &Actor) -> Html {
     html! {
         p.card {
             "This " (actor.kind.title().to_lowercase()) " was idle or not among the busiest at this time. "
@@ -67,7 +67,7 @@ fn idle_note(actor: &Actor) -> Markup {
     }
 }
 
-fn summary(view: &View<'_>, row: &Row, total: Rates) -> Markup {
+fn summary(view: &View<'_>, row: &Row, total: Rates) -> Html {
     let rates = row.rates;
     html! {
         dl.card {
@@ -86,7 +86,7 @@ fn details(row: &Row) -> &Details {
     row.details.as_deref().unwrap_or(&NONE)
 }
 
-fn charts(view: &View<'_>, past: &PastRankings) -> Markup {
+fn charts(view: &View<'_>, past: &PastRankings) -> Html {
     let grid = view.activity_grid();
     let bytes = [
         series(past, &grid, "read", |row| row.rates.read_bytes),
@@ -130,7 +130,7 @@ fn rate_of_other_operations(row: &Row, names: &[&str]) -> f32 {
     (row.rates.operations - rate_of_named).max(0.0)
 }
 
-fn operations_table(view: &View<'_>, row: &Row) -> Markup {
+fn operations_table(view: &View<'_>, row: &Row) -> Html {
     view.table("operations", "Operations", &["Operation", "#Rate", "#Share"]).with_short_pages().render(
         &details(row).operations,
         |(name, _)| name.to_string(),
@@ -151,7 +151,7 @@ fn targets_table(
     actor: &Actor,
     row: Option<&Row>,
     period: RatePeriod,
-) -> Markup {
+) -> Html {
     let mut loads = match (period, row) {
         (RatePeriod::Current, _) => current_loads(scope, actor),
         (RatePeriod::Average, Some(row)) => average_loads(view, actor, row),
@@ -204,7 +204,7 @@ fn average_loads<'a>(view: &View<'_>, actor: &Actor, row: &'a Row) -> Vec<Target
     loads
 }
 
-fn jobs_table(view: &View<'_>, scope: &ActivityScope<'_>, user: &Actor, period: RatePeriod) -> Markup {
+fn jobs_table(view: &View<'_>, scope: &ActivityScope<'_>, user: &Actor, period: RatePeriod) -> Html {
     let mut jobs = view.ranking(scope, ActorKind::Job, period);
     if let Some(jobs) = &mut jobs {
         jobs.rows.retain(|job| job.user.is_some_and(|uid| user.id.parse() == Ok(uid)));

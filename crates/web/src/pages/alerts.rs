@@ -1,6 +1,6 @@
 //! The alert list, and the form for acknowledging or muting an alert.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::events::subsystem_choice;
@@ -75,7 +75,7 @@ pub(crate) fn form(view: &View<'_>, user: &User) -> Option<Page> {
 }
 
 /// Renders the form that acknowledges, mutes or reopens the alerts that `summary` describes.
-pub(crate) fn silence_form(view: &View<'_>, user: &User, summary: Markup, is_silenced: bool) -> Markup {
+pub(crate) fn silence_form(view: &View<'_>, user: &User, summary: Html, is_silenced: bool) -> Html {
     let fields = html! {
         div.card.stack {
             div { (summary) }
@@ -106,7 +106,7 @@ pub(crate) fn logs_around(server: &str, at: u64) -> Url {
         .with("to", at.saturating_add(LOG_MARGIN_SECONDS))
 }
 
-pub(crate) fn logs_button(alert: &Alert) -> Markup {
+pub(crate) fn logs_button(alert: &Alert) -> Html {
     html! {
         @if let Some(server) = alert.servers.first() {
             a.button href=(logs_around(server, alert.since())) aria-label={ "Log of " (server) } { "Log" } " "
@@ -114,7 +114,7 @@ pub(crate) fn logs_button(alert: &Alert) -> Markup {
     }
 }
 
-pub(crate) fn headline(alert: &Alert) -> Markup {
+pub(crate) fn headline(alert: &Alert) -> Html {
     html! {
         @if alert.kind.is_of_policy_engine() { "Policy of " }
         @else if alert.subsystem == Subsystem::Hsm { "HSM of " }
@@ -124,7 +124,7 @@ pub(crate) fn headline(alert: &Alert) -> Markup {
 
 /// Renders the text of an alert. An alert about Lustre can contain job ids and kernel messages, so its text
 /// is shown without any formatting.
-pub(crate) fn alert_text(subsystem: Subsystem, text: &str) -> Markup {
+pub(crate) fn alert_text(subsystem: Subsystem, text: &str) -> Html {
     if subsystem == Subsystem::Lustre {
         html! { (text) }
     } else {
@@ -133,7 +133,7 @@ pub(crate) fn alert_text(subsystem: Subsystem, text: &str) -> Markup {
 }
 
 /// Renders the recommended action, and who has acknowledged or muted the alert.
-pub(crate) fn advice(alert: &Alert, role: Role) -> Markup {
+pub(crate) fn advice(alert: &Alert, role: Role) -> Html {
     // The advice assumes a fault. During planned work it could be harmful: for example, it may say to power a
     // server on.
     let has_advice = !alert.is_planned();
@@ -144,7 +144,7 @@ pub(crate) fn advice(alert: &Alert, role: Role) -> Markup {
     }
 }
 
-fn recommended_action(alert: &Alert, role: Role) -> Markup {
+fn recommended_action(alert: &Alert, role: Role) -> Html {
     html! {
         div.note {
             (alert.advice) " "
@@ -159,7 +159,7 @@ fn recommended_action(alert: &Alert, role: Role) -> Markup {
     }
 }
 
-fn planned_note(Planned { description, until, has_overrun }: &Planned) -> Markup {
+fn planned_note(Planned { description, until, has_overrun }: &Planned) -> Html {
     html! {
         div.note {
             @if *has_overrun {
@@ -172,7 +172,7 @@ fn planned_note(Planned { description, until, has_overrun }: &Planned) -> Markup
     }
 }
 
-fn silence_note(silence: &Silence) -> Markup {
+fn silence_note(silence: &Silence) -> Html {
     html! {
         div.note {
             @match silence.muted_until {
@@ -184,7 +184,7 @@ fn silence_note(silence: &Silence) -> Markup {
     }
 }
 
-pub(crate) fn alert_details(alert: &Alert, role: Role) -> Markup {
+pub(crate) fn alert_details(alert: &Alert, role: Role) -> Html {
     let severity = severity_name(alert.severity);
     let tone = if alert.is_muted() { Tone::Plain } else { Tone::of_alert(alert.severity) };
     let state = if alert.is_planned() { badge(Tone::Plain, "planned") } else { badge(tone, severity) };
@@ -194,7 +194,7 @@ pub(crate) fn alert_details(alert: &Alert, role: Role) -> Markup {
 impl View<'_> {
     /// Renders the most urgent alerts that match the filter and are not muted, with causes before their
     /// effects.
-    pub(super) fn alerts_about(&self, is_selected: impl Fn(&Alert) -> bool) -> Markup {
+    pub(super) fn alerts_about(&self, is_selected: impl Fn(&Alert) -> bool) -> Html {
         let all = self.incidents.open.iter().flat_map(|incident| incident.alerts.iter());
         let alerts: Vec<_> = all.filter(|alert| !alert.is_muted() && is_selected(alert)).collect();
         html! {

@@ -1,6 +1,6 @@
 //! The cells of tables. Each has its content, and the value by which its column is sorted.
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 
 use super::markup::tags;
 use super::parts::{DASH, or_dash, usage_bar};
@@ -11,7 +11,7 @@ use crate::units::{Unit, bytes};
 
 pub(crate) struct Cell {
     style: Style,
-    content: Markup,
+    content: Html,
     order: Order,
 }
 
@@ -36,45 +36,45 @@ enum Order {
 }
 
 impl Cell {
-    fn new(style: Style, content: impl Render) -> Self {
-        Self { style, content: content.render(), order: Order::Alphabetical }
+    fn new(style: Style, content: impl ToHtml) -> Self {
+        Self { style, content: content.to_html(), order: Order::Alphabetical }
     }
 
     /// The cell that identifies its row.
-    pub(crate) fn header(content: impl Render) -> Self {
+    pub(crate) fn header(content: impl ToHtml) -> Self {
         Self::new(Style::Header, content)
     }
 
-    pub(crate) fn plain(content: impl Render) -> Self {
+    pub(crate) fn plain(content: impl ToHtml) -> Self {
         Self::new(Style::Plain, content)
     }
 
     /// A cell without line breaks.
-    pub(crate) fn unbroken(content: impl Render) -> Self {
+    pub(crate) fn unbroken(content: impl ToHtml) -> Self {
         Self::new(Style::Unbroken, content)
     }
 
     /// A wide cell for sentences.
-    pub(crate) fn text(content: impl Render) -> Self {
+    pub(crate) fn text(content: impl ToHtml) -> Self {
         Self::new(Style::Text, content)
     }
 
     /// Like [`Self::text`], in a row that belongs to a row above it.
-    pub(crate) fn indented_text(content: impl Render) -> Self {
+    pub(crate) fn indented_text(content: impl ToHtml) -> Self {
         Self::new(Style::IndentedText, content)
     }
 
     /// A cell with buttons.
-    pub(crate) fn actions(content: impl Render) -> Self {
+    pub(crate) fn actions(content: impl ToHtml) -> Self {
         Self::new(Style::Actions, content)
     }
 
-    pub(crate) fn spanning(columns: usize, content: impl Render) -> Self {
+    pub(crate) fn spanning(columns: usize, content: impl ToHtml) -> Self {
         Self::new(Style::Spanning { columns }, content)
     }
 
     /// A right-aligned cell whose `content` shows `value`.
-    pub(crate) fn number(value: Option<f64>, content: impl Render) -> Self {
+    pub(crate) fn number(value: Option<f64>, content: impl ToHtml) -> Self {
         Self::new(Style::Number, content).sorted_by(value)
     }
 
@@ -136,15 +136,15 @@ impl Cell {
     }
 
     fn visible_text(&self) -> String {
-        let html = self.render();
-        tags(&html.0).flat_map(|tag| tag.text.split_whitespace()).collect::<Vec<_>>().join(" ")
+        let html = self.to_html().into_string();
+        tags(&html).flat_map(|tag| tag.text.split_whitespace()).collect::<Vec<_>>().join(" ")
     }
 }
 
-impl Render for Cell {
-    fn render(&self) -> Markup {
+impl ToHtml for Cell {
+    fn append_html_to(&self, output: &mut Output) {
         let content = &self.content;
-        match self.style {
+        output.push(match self.style {
             Style::Header => html! { th { (content) } },
             Style::Plain => html! { td { (content) } },
             Style::Unbroken => html! { td.name { (content) } },
@@ -153,7 +153,7 @@ impl Render for Cell {
             Style::Number => html! { td.number { (content) } },
             Style::Actions => html! { td.actions { (content) } },
             Style::Spanning { columns } => html! { td colspan=(columns) { (content) } },
-        }
+        });
     }
 }
 
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn values_that_look_the_same_are_still_sorted() {
         let sizes = [Cell::size(1e9), Cell::size(1e9 + 1.0)];
-        assert_eq!(sizes[0].render().0, sizes[1].render().0);
+        assert_eq!(sizes[0].to_html().into_string(), sizes[1].to_html().into_string());
         assert_order(Ascending, &sizes);
     }
 

@@ -3,7 +3,7 @@
 use coordinatool_ha_api::command::Progress;
 use coordinatool_ha_api::jobs::status::{Control, JobState, JobStatus, JobsStatus, Step};
 use coordinatool_ha_api::ocf::Outcome;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::cell::Cell;
@@ -27,7 +27,7 @@ pub(crate) fn all(view: &View<'_>) -> Option<Page> {
 }
 
 /// Renders the commands of all managers: running commands first, then the others, newest first.
-pub(crate) fn table(view: &View<'_>, table: Table<'_>) -> Markup {
+pub(crate) fn table(view: &View<'_>, table: Table<'_>) -> Html {
     let clusters = view.site.clusters();
     let mut rows: Vec<_> = clusters
         .flat_map(|(address, status)| status.commands.iter().map(move |command| (address, command)))
@@ -51,7 +51,7 @@ pub(crate) fn table(view: &View<'_>, table: Table<'_>) -> Markup {
     )
 }
 
-pub(crate) fn progress(progress: &Progress) -> Markup {
+pub(crate) fn progress(progress: &Progress) -> Html {
     match progress {
         Progress::Running { doing } => html! { (badge(Tone::Warning, "in progress")) (doing) },
         Progress::Done { result } => {
@@ -104,7 +104,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
     Some(Page::new(format!("Command {id}: {}", command.what), content))
 }
 
-fn facts(JobsStatus { command, jobs, .. }: &JobsStatus) -> Markup {
+fn facts(JobsStatus { command, jobs, .. }: &JobsStatus) -> Html {
     let done = jobs.iter().filter(|job| job.state == JobState::Done).count();
     let completion = html! {
         progress value=(done) max=(jobs.len()) aria-hidden="true" {} " " (done) " of " (jobs.len())
@@ -132,7 +132,7 @@ fn available_verbs(status: &JobsStatus) -> &'static [&'static str] {
 
 /// Renders one row per job, each followed by the rows of its steps. Failed jobs come first; otherwise jobs
 /// are sorted by stage.
-fn jobs_table(view: &View<'_>, jobs: &[JobStatus]) -> Markup {
+fn jobs_table(view: &View<'_>, jobs: &[JobStatus]) -> Html {
     let mut jobs: Vec<_> = jobs.iter().collect();
     jobs.sort_by_key(|job| (job.state != JobState::Failed, job.stage));
     let rows = jobs
@@ -193,7 +193,7 @@ fn step_row(view: &View<'_>, step: &Step) -> Vec<Cell> {
     ]
 }
 
-fn step_output(view: &View<'_>, status: &JobsStatus, number: u32) -> Markup {
+fn step_output(view: &View<'_>, status: &JobsStatus, number: u32) -> Html {
     #[derive(Deserialize)]
     struct Printed {
         output: String,

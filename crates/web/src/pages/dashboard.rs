@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coordinatool_web_api::FileSystemHealth;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::file_system::{space, sum};
 use super::parts::{badge, fact, link, post_form, selector_links};
@@ -55,7 +55,7 @@ fn is_hidden(view: &View<'_>, widget: &Url) -> bool {
         && Widget::from_url(widget).is_ok_and(|widget| widget.metrics.kind == ObjectKind::Hsm)
 }
 
-fn file_systems(view: &View<'_>) -> Markup {
+fn file_systems(view: &View<'_>) -> Html {
     let file_systems = view.site.file_systems();
     html! {
         section.card #systems {
@@ -70,7 +70,7 @@ fn file_systems(view: &View<'_>) -> Markup {
     }
 }
 
-fn file_system_line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
+fn file_system_line(view: &View<'_>, name: &str, targets: &[&Target]) -> Html {
     let findings = Findings::of(view.site, name);
     html! {
         div.system {
@@ -109,7 +109,7 @@ impl Findings {
         }
     }
 
-    pub(crate) fn summary(&self, view: &View<'_>) -> Markup {
+    pub(crate) fn summary(&self, view: &View<'_>) -> Html {
         html! {
             (slowdowns_summary(&self.slowdowns))
             (errors_summary(view, &self.errors))
@@ -119,7 +119,7 @@ impl Findings {
 }
 
 /// Renders the first hosts that keep logging errors, each with a link to its messages.
-fn errors_summary(view: &View<'_>, all: &[RecurringErrors]) -> Markup {
+fn errors_summary(view: &View<'_>, all: &[RecurringErrors]) -> Html {
     const MAX_HOSTS: usize = 3;
 
     html! {
@@ -144,7 +144,7 @@ fn errors_summary(view: &View<'_>, all: &[RecurringErrors]) -> Markup {
 
 /// Renders the worst slowdown, and the number of the others. The caller must put the worst one first in
 /// `slowdowns`.
-fn slowdowns_summary(slowdowns: &[Slowdown]) -> Markup {
+fn slowdowns_summary(slowdowns: &[Slowdown]) -> Html {
     let Some((worst, others)) = slowdowns.split_first() else { return html! {} };
 
     html! {
@@ -161,7 +161,7 @@ fn slowdowns_summary(slowdowns: &[Slowdown]) -> Markup {
 }
 
 /// Renders what is unknown, with the reasons, and then what was checked and what is not set up.
-fn checks_summary(checks: &[Check]) -> Markup {
+fn checks_summary(checks: &[Check]) -> Html {
     let mut checked = Vec::new();
     let mut not_set_up = Vec::new();
     // One silent server makes many checks unknown for the same reason.
@@ -188,7 +188,7 @@ fn checks_summary(checks: &[Check]) -> Markup {
 }
 
 /// Renders the health of a file system, and the number of its open incidents.
-fn health(view: &View<'_>, name: &str, targets: &[&Target], findings: &Findings) -> Markup {
+fn health(view: &View<'_>, name: &str, targets: &[&Target], findings: &Findings) -> Html {
     let incidents = view.incidents.open.iter().filter(|incident| incident.alerts.affects(name));
     let open = incidents.clone().count();
     let muted = incidents.filter(|incident| incident.alerts.is_muted()).count();
@@ -258,7 +258,7 @@ struct Editor<'a> {
 }
 
 impl Editor<'_> {
-    fn toolbar(&self, name: &str) -> Markup {
+    fn toolbar(&self, name: &str) -> Html {
         let is_default = name == self.view.dashboards.default;
         let may_set_default = !is_default && self.view.role == Role::Administrator;
         html! {
@@ -279,7 +279,7 @@ impl Editor<'_> {
     }
 
     /// Renders a form with one button. `widget` is empty if the verb applies to the whole dashboard.
-    fn form(&self, verb: &str, widget: &str, button: Markup) -> Markup {
+    fn form(&self, verb: &str, widget: &str, button: Html) -> Html {
         let url = self.view.url.with("do", verb).with("widget", widget);
         post_form(self.user, &url, button)
     }
@@ -310,6 +310,9 @@ mod tests {
     fn a_reason_for_several_unknown_checks_is_shown_once() {
         let unknown =
             Check { kind: CheckKind::Storage, state: CheckState::Unknown { reason: "<oss1> hangs".into() } };
-        assert_eq!(checks_summary(&[unknown.clone(), unknown]).0.matches("&lt;oss1&gt; hangs").count(), 1);
+        assert_eq!(
+            checks_summary(&[unknown.clone(), unknown]).into_string().matches("&lt;oss1&gt; hangs").count(),
+            1
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::{badge, selector_links};
@@ -35,12 +35,12 @@ fn text(event: &Arc<Event>) -> String {
     format!("{} {} {} {}", event.subject, event.what, event.text, event.by)
 }
 
-pub(crate) fn subsystem_choice(view: &View<'_>) -> Markup {
+pub(crate) fn subsystem_choice(view: &View<'_>) -> Html {
     let parts = Subsystem::ALL.map(|subsystem| (subsystem.name(), subsystem.label()));
     selector_links(view.url, "part", view.url.get("part"), [("", "All subsystems")].into_iter().chain(parts))
 }
 
-fn span_choice(view: &View<'_>) -> Markup {
+fn span_choice(view: &View<'_>) -> Html {
     let mut spans = vec![("", "Any time"), ("1h", "Last hour"), ("1d", "Last day"), ("7d", "Last week")];
     let is_fixed = time::is_fixed(view.url);
     let chosen = if is_fixed { "fixed" } else { view.url.get("span") };

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_api::events::{DetailedEvent, EventKind};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use super::cell::Cell;
@@ -27,12 +27,12 @@ struct Phase {
     end: i64,
 }
 
-pub(crate) fn table(view: &View<'_>) -> Markup {
+pub(crate) fn table(view: &View<'_>) -> Html {
     filtered_table(view, |_| true)
 }
 
 /// Renders the failovers away from a server, if an HA manager controls it.
-pub(crate) fn of_server(view: &View<'_>, server: &str) -> Markup {
+pub(crate) fn of_server(view: &View<'_>, server: &str) -> Html {
     html! {
         @if view.site.managed_host(server).is_some() {
             (filtered_table(view, |failover| is_same_host(failover.from.as_str(), server)))
@@ -40,7 +40,7 @@ pub(crate) fn of_server(view: &View<'_>, server: &str) -> Markup {
     }
 }
 
-fn filtered_table(view: &View<'_>, is_selected: impl Fn(&Failover<'_>) -> bool) -> Markup {
+fn filtered_table(view: &View<'_>, is_selected: impl Fn(&Failover<'_>) -> bool) -> Html {
     let mut rows = Vec::new();
     for manager in view.site.managers.values() {
         let failovers = manager.failovers().take(MAX_FAILOVERS_PER_MANAGER).filter(&is_selected);
@@ -105,7 +105,7 @@ fn row(failover: &Failover<'_>, recovery: Option<Phase>) -> Option<Vec<Cell>> {
     ])
 }
 
-fn describe_cause(failover: &Failover<'_>, cause: &DetailedEvent) -> Markup {
+fn describe_cause(failover: &Failover<'_>, cause: &DetailedEvent) -> Html {
     html! {
         @match cause.kind() {
             EventKind::Lost => { (failover.from) " stopped responding" },
@@ -159,7 +159,7 @@ impl Timeline {
         Self { bars, nanoseconds: end.abs_diff(began).max(1) as f32 }
     }
 
-    fn render(&self) -> Markup {
+    fn render(&self) -> Html {
         let total = self.nanoseconds;
         html! {
             svg.phases width="100%" height="8" aria-hidden="true" {

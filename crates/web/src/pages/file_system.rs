@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coordinatool_observer_api::source_name;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{DASH, badge, fact, link, list, or_dash, usage_bar};
 use super::tone::Tone;
@@ -31,7 +31,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new(name, content))
 }
 
-fn summary(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
+fn summary(view: &View<'_>, name: &str, targets: &[&Target]) -> Html {
     let osts: Vec<_> = targets.iter().filter(|target| target.kind == ObjectKind::Ost).collect();
     // A client connects to every MDT, so the MDTs' counts must not be added up.
     let clients = Aggregation::Max.of(targets.iter().map(|target| target.metric("clients")));
@@ -55,7 +55,7 @@ fn summary(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
     }
 }
 
-fn mgs_servers(view: &View<'_>, file_system: &str) -> Markup {
+fn mgs_servers(view: &View<'_>, file_system: &str) -> Html {
     let servers = view.site.servers.iter().filter(|(_, server)| {
         server.is_fresh(source_name::TARGETS) && server.mgs_of.iter().any(|served| served == file_system)
     });
@@ -63,7 +63,7 @@ fn mgs_servers(view: &View<'_>, file_system: &str) -> Markup {
 }
 
 /// Renders the combined space usage of the OSTs.
-pub(crate) fn space(targets: &[&Target]) -> Markup {
+pub(crate) fn space(targets: &[&Target]) -> Html {
     let osts = targets.iter().filter(|target| target.kind == ObjectKind::Ost);
     let size =
         osts.clone().filter_map(|target| Some(target.facts.size_kilobytes? as f64)).sum::<f64>() * 1024.0;
@@ -74,7 +74,7 @@ pub(crate) fn space(targets: &[&Target]) -> Markup {
     }
 }
 
-fn inode_usage(targets: &[&Target]) -> Markup {
+fn inode_usage(targets: &[&Target]) -> Html {
     let Some((used, all)) = inodes(targets) else { return usage_bar(None) };
     html! {
         (usage_bar(Some(round_like_df(used / all)))) " of " (Unit::Count.show(all as f32))
@@ -83,7 +83,7 @@ fn inode_usage(targets: &[&Target]) -> Markup {
 }
 
 /// Renders the sum of a metric over the targets that have this metric.
-pub(crate) fn sum(targets: &[&Target], metric: &str) -> Markup {
+pub(crate) fn sum(targets: &[&Target], metric: &str) -> Html {
     let total = total(targets, metric);
     if total.is_nan() {
         return html! { (DASH) };
@@ -102,7 +102,7 @@ pub(crate) fn sum(targets: &[&Target], metric: &str) -> Markup {
 fn partial<'a>(
     targets: impl Iterator<Item = &'a Target> + Clone,
     value: impl Fn(&Target) -> Option<f64>,
-) -> Markup {
+) -> Html {
     let all = targets.clone().count();
     let current =
         targets.filter(|target| target.state == MountState::Mounted && value(target).is_some()).count();

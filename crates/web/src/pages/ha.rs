@@ -4,7 +4,7 @@ use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_api::status::{GroupStatus, HostState, HostStatus, Phase, ResourceStatus, SeenState};
 use coordinatool_observer_api::cluster::{PacemakerHost, PacemakerResource};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::{badge, link, list, message, or_dash, stale_warning};
@@ -48,7 +48,7 @@ fn state_name(state: impl serde::Serialize) -> String {
     serde_json::json!(state).as_str().unwrap_or("").replace('_', " ")
 }
 
-fn maintenance_badge(until: Option<i64>) -> Markup {
+fn maintenance_badge(until: Option<i64>) -> Html {
     html! {
         @if let Some(until) = until {
             (badge(Tone::Warning, format!("maintenance until {}", format_time(seconds(until)))))
@@ -62,7 +62,7 @@ fn is_away_from_home(group: &GroupStatus) -> bool {
 
 /// Renders the card of the cluster whose manager is at `address`: the counts of groups and hosts, the
 /// managers' roles, and the latest command if it is recent.
-fn summary(view: &View<'_>, address: &str, status: &DetailedStatus) -> Markup {
+fn summary(view: &View<'_>, address: &str, status: &DetailedStatus) -> Html {
     let running = status.groups.iter().filter(|group| group.phase == Phase::Running).count();
     let away = status.groups.iter().filter(|group| is_away_from_home(group)).count();
     let connected = status.hosts.iter().filter(|host| host.state == HostState::Connected).count();
@@ -98,7 +98,7 @@ fn summary(view: &View<'_>, address: &str, status: &DetailedStatus) -> Markup {
     }
 }
 
-fn manager_roles(status: &DetailedStatus) -> Markup {
+fn manager_roles(status: &DetailedStatus) -> Html {
     let alerts: Vec<_> = status.alerts.iter().cloned().map(Into::into).collect();
     html! {
         @for manager in &status.managers {
@@ -111,7 +111,7 @@ fn manager_roles(status: &DetailedStatus) -> Markup {
 }
 
 /// Renders the resource groups. Groups that are not running or not on their home host come first.
-fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
+fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Html {
     let mut rows = Vec::new();
     for (address, status) in clusters {
         rows.extend(status.groups.iter().map(|group| (*address, group)));
@@ -163,7 +163,7 @@ fn group_cells(view: &View<'_>, address: &str, group: &GroupStatus) -> Vec<Cell>
 }
 
 /// Renders the hosts. Those that are not connected come first.
-fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
+fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Html {
     let mut rows = Vec::new();
     for (address, status) in clusters {
         rows.extend(status.hosts.iter().map(|host| (*address, *status, host)));
@@ -202,7 +202,7 @@ fn host_cells(view: &View<'_>, address: &str, status: &DetailedStatus, host: &Ho
     ]
 }
 
-pub(crate) fn host_state(view: &View<'_>, host: &HostStatus) -> Markup {
+pub(crate) fn host_state(view: &View<'_>, host: &HostStatus) -> Html {
     let tone = match host.state {
         HostState::Connected => Tone::Ok,
         HostState::Suspect | HostState::AgentDown => Tone::Warning,
@@ -218,7 +218,7 @@ pub(crate) fn host_state(view: &View<'_>, host: &HostStatus) -> Markup {
 
 /// Renders the resources, those with failures first. Their parameters are omitted because they can contain
 /// secrets.
-fn resources(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
+fn resources(view: &View<'_>, clusters: &Clusters<'_>) -> Html {
     let mut rows = Vec::new();
     for (address, status) in clusters {
         for group in &status.groups {
@@ -252,7 +252,7 @@ fn resource_cells(view: &View<'_>, address: &str, group: &str, resource: &Resour
 }
 
 /// Renders the nodes and resources of all Pacemaker clusters. Those that need attention come first.
-fn pacemaker(view: &View<'_>) -> Markup {
+fn pacemaker(view: &View<'_>) -> Html {
     let clusters = view.site.pacemakers();
 
     let mut nodes: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.hosts).collect();

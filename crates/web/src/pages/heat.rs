@@ -2,7 +2,7 @@
 
 use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::status::{GroupStatus, Phase};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::selector_links;
 use super::{Page, View};
@@ -77,7 +77,7 @@ impl Placement {
 }
 
 /// Renders the placement of resource groups, with one row per group and one column per host.
-fn placement(status: &DetailedStatus, page: &Url) -> Markup {
+fn placement(status: &DetailedStatus, page: &Url) -> Html {
     let mut hosts: Vec<_> = status.hosts.iter().map(|host| host.id.as_str()).collect();
     hosts.sort_by_cached_key(|name| NaturalKey::of(name));
 
@@ -98,7 +98,7 @@ fn placement(status: &DetailedStatus, page: &Url) -> Markup {
     html! { section.card { h2 { (status.cluster) } (legend(&levels)) (map) } }
 }
 
-fn legend(levels: &[Level]) -> Markup {
+fn legend(levels: &[Level]) -> Html {
     html! {
         p.note.row {
             @for ([red, green, blue], meaning) in levels {

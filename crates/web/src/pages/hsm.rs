@@ -2,7 +2,7 @@
 
 use coordinatool_hsm_api::display::{daemon_note, daemon_role, errno};
 use coordinatool_hsm_api::{ApiStatus, ClassLoad, DaemonRole, DeadLetter, Failover, Load, Lock, Mover};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::{DASH, badge, fact, get_form, list, or_dash, selector_links, stale_warning};
@@ -76,7 +76,7 @@ fn failed_search_text(DeadLetter { fid, action, mover, errno: error, data, .. }:
     format!("{fid} {action} {mover} {} {}", errno(*error), data.text)
 }
 
-fn no_daemon_note() -> Markup {
+fn no_daemon_note() -> Html {
     html! {
         p.card {
             "No HSM daemon has responded. Each file system needs a line in web.conf: " code { "hsm: HOST" }
@@ -84,7 +84,7 @@ fn no_daemon_note() -> Markup {
     }
 }
 
-fn totals(status: &ApiStatus) -> Markup {
+fn totals(status: &ApiStatus) -> Html {
     let completion_rate = status.top.classes.iter().fold(0.0, |sum, queue| sum + queue.load.rate as f32);
     html! {
         dl.card.numbers {
@@ -98,7 +98,7 @@ fn totals(status: &ApiStatus) -> Markup {
 }
 
 /// Renders the queues and movers of a file system's daemon.
-pub(crate) fn queues_and_movers(view: &View<'_>, name: &str) -> Markup {
+pub(crate) fn queues_and_movers(view: &View<'_>, name: &str) -> Html {
     html! {
         @if let Some((address, status)) = view.site.hsm_of(name) {
             @let hsm = Hsm::new(view, address, status);
@@ -132,7 +132,7 @@ impl<'a> Hsm<'a> {
     }
 
     /// Renders the choice of the file system, the FID lookup and the daemon's actions.
-    fn toolbar(&self) -> Markup {
+    fn toolbar(&self) -> Html {
         let name = &self.status.fsname;
         let file_systems = self.view.site.hsm().map(|(_, status)| (&*status.fsname, &*status.fsname));
         let lookup_fields = html! {
@@ -149,7 +149,7 @@ impl<'a> Hsm<'a> {
     }
 
     /// Renders the active daemon and the standbys.
-    fn daemons(&self, group: &Failover) -> Markup {
+    fn daemons(&self, group: &Failover) -> Html {
         self.view.table("daemons", "Daemons", &["Daemon", "Role", "Health", "Version", "Note", ""]).render(
             &group.daemons,
             |daemon| format!("{} {}", daemon.name, daemon_role(daemon.role)),
@@ -176,7 +176,7 @@ impl<'a> Hsm<'a> {
         )
     }
 
-    fn switchover_button(&self, standby: &str) -> Markup {
+    fn switchover_button(&self, standby: &str) -> Html {
         let url = actions::url(self.address, ActionScope::Daemon, &self.status.fsname, "switchover")
             .with("value", standby);
         html! {
@@ -186,7 +186,7 @@ impl<'a> Hsm<'a> {
         }
     }
 
-    fn queues(&self) -> Markup {
+    fn queues(&self) -> Html {
         self.view.table("queues", "Queues", &QUEUE_COLUMNS).render(
             &self.status.top.classes,
             |queue| format!("{} {}", queue.action, queue.archive_id),
@@ -218,7 +218,7 @@ impl<'a> Hsm<'a> {
     ///
     /// A queue has the requests with one action and one archive id. The reason is inferred from the daemon's
     /// status. The broadest obstacle is shown, because the others matter only once it is gone.
-    fn waiting_reason(&self, queue: &ClassLoad) -> Markup {
+    fn waiting_reason(&self, queue: &ClassLoad) -> Html {
         if queue.load.waiting == 0 {
             return html! { (DASH) };
         }
@@ -258,7 +258,7 @@ impl<'a> Hsm<'a> {
     }
 
     /// Renders the movers. Quarantined and disconnected ones come first.
-    fn movers(&self) -> Markup {
+    fn movers(&self) -> Html {
         let mut movers: Vec<_> = self.status.movers.iter().filter(|mover| mover.is_mover).collect();
         movers.sort_by_cached_key(|mover| {
             (mover.quarantined.is_none(), mover.connected, NaturalKey::of(&mover.id))
@@ -315,7 +315,7 @@ impl<'a> Hsm<'a> {
     }
 
     /// Renders the failed requests, newest first.
-    fn failed(&self, all: &[DeadLetter]) -> Markup {
+    fn failed(&self, all: &[DeadLetter]) -> Html {
         let table = self
             .failed_table()
             .render(all.iter().rev(), failed_search_text, |failed| self.failed_request_cells(failed));
@@ -327,7 +327,7 @@ impl<'a> Hsm<'a> {
             (table)
             (self.view.missing_names_note())
             p.row {
-                @if all.len() > 1 && !buttons_for_all.0.is_empty() {
+                @if all.len() > 1 && !buttons_for_all.clone().into_string().is_empty() {
                     span.note.end { "All " (all.len()) " failed requests: " } (buttons_for_all)
                 }
             }
@@ -361,7 +361,7 @@ impl<'a> Hsm<'a> {
         ]
     }
 
-    fn mdts(&self) -> Markup {
+    fn mdts(&self) -> Html {
         self.view
             .table("mdts", "MDTs", &["MDT", "Action", "In the daemon", "#Still on the MDT"])
             .with_short_pages()
@@ -381,7 +381,7 @@ impl<'a> Hsm<'a> {
             )
     }
 
-    fn users(&self) -> Markup {
+    fn users(&self) -> Html {
         let columns = ["Owner (fair_share)", "#Queued", "#Running", "#Oldest", "#Completion rate"];
         self.view.table("users", "Top users", &columns).with_short_pages().render(
             &self.status.top.owners,

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::{link, selector_links};
@@ -53,7 +53,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new(title, content))
 }
 
-fn chart_by_job(view: &View<'_>, past: &PastRankings, measure: &Measure) -> Markup {
+fn chart_by_job(view: &View<'_>, past: &PastRankings, measure: &Measure) -> Html {
     let grid = view.activity_grid();
     // Both charts show the same jobs, so that a job has one color.
     let mut jobs = past.ids_by_peak();
@@ -75,7 +75,7 @@ fn chart_by_job(view: &View<'_>, past: &PastRankings, measure: &Measure) -> Mark
 
 /// Renders the targets in `scope` that have evicted clients since they were mounted. The target with the most
 /// recent eviction comes first.
-fn evictions(view: &View<'_>, scope: &ActivityScope<'_>) -> Markup {
+fn evictions(view: &View<'_>, scope: &ActivityScope<'_>) -> Html {
     // The events are in order of time, so the latest one of each target replaces the others.
     let last_eviction: HashMap<_, _> = view
         .events

@@ -2,7 +2,7 @@
 //!
 //! The range is kept in URLs and not in a cookie, so each tab has its own and links can be shared.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 
 use super::markup::{Tag, tags};
 use super::parts::hidden_fields;
@@ -11,15 +11,16 @@ use crate::url::Url;
 
 /// Adds the parameters of `range` to all local links and forms, except those that have a range of their own
 /// or the attribute `data-range`.
-pub(crate) fn in_page(page: Markup, range: &Url) -> Markup {
+pub(crate) fn in_page(page: Html, range: &Url) -> Html {
     if range.parameters().is_empty() {
         return page;
     }
-    let mut output = String::with_capacity(page.0.len());
-    let mut tags = tags(&page.0);
+    let page = page.into_string();
+    let mut output = String::with_capacity(page.len());
+    let mut tags = tags(&page);
     while let Some(tag) = tags.next() {
         let mut source = None;
-        let mut fields = Markup::default();
+        let mut fields = Html::default();
         match tag.name() {
             "a" if tag.attribute("data-range").is_none() => source = in_attribute(tag, "href", range),
             "form" if tag.attribute("method") == Some("post") => source = in_attribute(tag, "action", range),
@@ -28,9 +29,9 @@ pub(crate) fn in_page(page: Markup, range: &Url) -> Markup {
             "form" if !has_range_field(tags.clone()) => fields = hidden_fields(range),
             _ => {}
         }
-        output.extend(["<", source.as_deref().unwrap_or(tag.source), ">", &fields.0, tag.text]);
+        output.extend(["<", source.as_deref().unwrap_or(tag.source), ">", &fields.into_string(), tag.text]);
     }
-    PreEscaped(output)
+    Html::from_already_escaped(output)
 }
 
 /// Returns `url` with the parameters of `range`, or `None` if it is not local or has a range of its own.
@@ -47,7 +48,7 @@ pub(crate) fn in_url(url: &str, range: &Url) -> Option<String> {
 
 fn in_attribute(tag: Tag<'_>, name: &str, range: &Url) -> Option<String> {
     let old = tag.attribute(name)?;
-    let new = html! { (in_url(&old.replace("&amp;", "&"), range)?) }.0;
+    let new = html! { (in_url(&old.replace("&amp;", "&"), range)?) }.into_string();
     Some(tag.source.replacen(&format!(" {name}=\"{old}\""), &format!(" {name}=\"{new}\""), 1))
 }
 
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     fn keep(page: &str) -> String {
-        in_page(PreEscaped(page.to_owned()), &Url::new("?span=1d")).0
+        in_page(Html::from_already_escaped(page.to_owned()), &Url::new("?span=1d")).into_string()
     }
 
     #[test]

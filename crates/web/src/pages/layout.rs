@@ -1,6 +1,6 @@
 //! The layout that all pages share, and the login and error pages, which need no account.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::parts::post_form;
 use super::{Page, View, keep_range, navigation, search};
@@ -31,14 +31,14 @@ pub(crate) fn full_page(view: &View<'_>, user: &User, page: &Page, revision: Opt
 
 /// Renders the HTML that replaces the content of a live page.
 pub(crate) fn update(view: &View<'_>, page: &Page, revision: u64) -> String {
-    printable(keep_range::in_page(shared(view, page, Some(revision)), &chosen_range(view)).0)
+    printable(keep_range::in_page(shared(view, page, Some(revision)), &chosen_range(view)).into_string())
 }
 
 fn chosen_range(view: &View<'_>) -> Url {
     time::chosen_range(view.url, time::now())
 }
 
-fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Markup {
+fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Html {
     html! {
         div #live data-revision=[revision] data-assets=(env!("ASSETS")) {
             (navigation::menu(view))
@@ -52,7 +52,7 @@ fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Markup {
 
 /// A time range with a fixed end stays selected when the user opens another page. This note keeps old charts
 /// from being read as live.
-fn past_range_note(view: &View<'_>) -> Markup {
+fn past_range_note(view: &View<'_>) -> Html {
     html! {
         @if let Some(end) = chosen_range(view).number("to").filter(|end| *end < time::now()) {
             p.note {
@@ -95,7 +95,7 @@ pub(crate) fn problem(text: &str) -> String {
     )
 }
 
-fn document(title: &str, body: Markup) -> String {
+fn document(title: &str, body: Html) -> String {
     let document = html! {
         (DOCTYPE)
         html lang="en" {
@@ -110,7 +110,7 @@ fn document(title: &str, body: Markup) -> String {
             body { (body) }
         }
     };
-    printable(document.0)
+    printable(document.into_string())
 }
 
 /// Replaces control characters and bidirectional overrides with visible symbols, so that untrusted text

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use coordinatool_observer_api::logs::{Line, MICROS_PER_SECOND, Severity};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{badge, get_form, link, list, selector_links};
 use super::tone::Tone;
@@ -52,7 +52,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new("Logs", content))
 }
 
-fn heading(time_us: &Range<u64>) -> Markup {
+fn heading(time_us: &Range<u64>) -> Html {
     html! {
         h2 {
             "Messages"
@@ -67,7 +67,7 @@ fn heading(time_us: &Range<u64>) -> Markup {
 
 /// Renders the button that pauses or resumes the page. To pause, the button sets the end of the time range to
 /// just after the `newest` row.
-fn live_switch(url: &Url, filter: &Filter<'_>, newest: Option<&Row<'_>>) -> Markup {
+fn live_switch(url: &Url, filter: &Filter<'_>, newest: Option<&Row<'_>>) -> Html {
     html! {
         @if filter.time_us.end < u64::MAX {
             a.button data-range="" href=(url.without(&["before", "to"])) { "Follow live" }
@@ -81,7 +81,7 @@ fn live_switch(url: &Url, filter: &Filter<'_>, newest: Option<&Row<'_>>) -> Mark
 }
 
 /// Renders notes on the parts of the filter that apply automatically, without a choice by the user.
-fn filter_notes(filter: &Filter<'_>) -> Markup {
+fn filter_notes(filter: &Filter<'_>) -> Html {
     html! {
         @if !filter.target.is_empty() && !filter.target_server.is_empty() {
             p.note {
@@ -95,7 +95,7 @@ fn filter_notes(filter: &Filter<'_>) -> Markup {
 }
 
 /// Renders the most severe messages of a server in the time range of `view`, for use on another page.
-pub(crate) fn excerpt(view: &View<'_>, server: &str) -> Markup {
+pub(crate) fn excerpt(view: &View<'_>, server: &str) -> Html {
     let url = Url::new("/logs").with("server", server).with_parameters_from(time::RANGE_PARAMETERS, view.url);
     let filter = Filter { min_severity: Severity::Warning, ..filter(view, &url) };
     let store = view.logs.read();
@@ -147,7 +147,7 @@ fn time_range_us(url: &Url, now: u64) -> Range<u64> {
 
 /// Renders the filters. A new search or time span drops the URL parameter `before`, which sets the end of the
 /// time range while the page is paused or shows older lines.
-fn controls(view: &View<'_>) -> Markup {
+fn controls(view: &View<'_>) -> Html {
     const FIELDS: [(&str, &str); 3] = [("server", "Server"), ("target", "Target"), ("text", "Text")];
     const SEVERITIES: [(&str, &str); 3] =
         [("", "All severities"), ("warning", "Warnings and errors"), ("error", "Errors")];
@@ -182,7 +182,7 @@ fn controls(view: &View<'_>) -> Markup {
 }
 
 /// Lists the servers whose logs are incomplete, so that a missing log is not mistaken for a quiet one.
-fn problems(store: &Store, filter: &Filter<'_>) -> Markup {
+fn problems(store: &Store, filter: &Filter<'_>) -> Html {
     let mut servers_by_problem: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (server, log) in store.servers().filter(|(server, _)| filter.matches_server(server)) {
         for problem in &log.problems {
@@ -200,7 +200,7 @@ fn problems(store: &Store, filter: &Filter<'_>) -> Markup {
     }
 }
 
-fn row(view: &View<'_>, url: &Url, row: &Row<'_>) -> Markup {
+fn row(view: &View<'_>, url: &Url, row: &Row<'_>) -> Html {
     let line = row.latest;
     let at = line.seconds();
     let context =
@@ -224,7 +224,7 @@ fn row(view: &View<'_>, url: &Url, row: &Row<'_>) -> Markup {
     }
 }
 
-fn severity_badge(severity: Severity) -> Markup {
+fn severity_badge(severity: Severity) -> Html {
     match severity {
         Severity::Error => badge(Tone::Failed, "error"),
         Severity::Warning => badge(Tone::Warning, "warning"),
@@ -249,7 +249,7 @@ fn explanations(view: &View<'_>, line: &Line) -> Vec<String> {
 }
 
 /// Renders a link that shows each repeat of the row's message as a separate line.
-fn repeats_link(url: &Url, row: &Row<'_>) -> Markup {
+fn repeats_link(url: &Url, row: &Row<'_>) -> Html {
     let url = url
         .with("server", row.server)
         .with("from", row.first.seconds())

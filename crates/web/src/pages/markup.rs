@@ -41,8 +41,9 @@ mod tests {
 
     #[test]
     fn text_is_never_read_as_markup() {
-        let html = maud::html! { a title="> href=" hidden href="/real" { "<a href=\"/fake\">" } };
-        let found: Vec<_> = tags(&html.0).map(|tag| (tag.name(), tag.attribute("href"))).collect();
+        let html =
+            maud::html! { a title="> href=" hidden href="/real" { "<a href=\"/fake\">" } }.into_string();
+        let found: Vec<_> = tags(&html).map(|tag| (tag.name(), tag.attribute("href"))).collect();
         assert_eq!(found, [("a", Some("/real")), ("/a", None)]);
     }
 }

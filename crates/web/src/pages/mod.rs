@@ -38,7 +38,7 @@ mod target_health;
 mod tone;
 pub(crate) mod widget;
 
-use maud::Markup;
+use maud::Html;
 use serde::de::DeserializeOwned;
 
 use crate::alerts::Alert;
@@ -57,7 +57,7 @@ use crate::url::Url;
 use crate::widget::Widget;
 
 /// Cache of rendered charts, by widget, grid, link target and version of the history.
-pub(crate) type Charts = Cache<(Widget, Grid, Url, u64), Markup>;
+pub(crate) type Charts = Cache<(Widget, Grid, Url, u64), Html>;
 
 /// The data that a page is rendered from. It includes the user's role but not the user's identity, because
 /// rendered content is shared between users.
@@ -92,11 +92,11 @@ impl View<'_> {
 
 pub(crate) struct Page {
     title: String,
-    content: Markup,
+    content: Html,
 }
 
 impl Page {
-    fn new(title: impl Into<String>, content: Markup) -> Self {
+    fn new(title: impl Into<String>, content: Html) -> Self {
         Self { title: title.into(), content }
     }
 }

@@ -1,6 +1,6 @@
 //! The menu at the top of every page.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use crate::alerts::severity_name;
@@ -26,7 +26,7 @@ const MENU: [(&str, &[(&str, &str)]); 5] = [
 /// The entry Incidents has a badge with the number of open incidents that need attention: those with an alert
 /// that is neither acknowledged, muted nor planned. Its color shows their worst severity. Without such
 /// incidents, there is no badge.
-pub(crate) fn menu(view: &View<'_>) -> Markup {
+pub(crate) fn menu(view: &View<'_>) -> Html {
     let needing_attention = view.incidents.open.iter().filter(|incident| incident.alerts.needs_attention());
     // The worst severity sorts first.
     let worst = needing_attention.clone().map(|incident| incident.alerts.severity()).min();

@@ -1,6 +1,6 @@
 //! The Planned work page, on which users schedule periods without notifications.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::{badge, post_form};
@@ -58,7 +58,7 @@ fn cells(user: &User, work: &ScheduledWork) -> Vec<Cell> {
 
 /// Renders the fields of the form that schedules work. They are filled in from `entered`, the fields of a
 /// rejected form.
-fn fields(entered: &Url) -> Markup {
+fn fields(entered: &Url) -> Html {
     html! {
         div.card.stack {
             h2 { "Schedule work" }
@@ -88,7 +88,7 @@ fn fields(entered: &Url) -> Markup {
 
 /// Renders a line for each scheduled work that is in progress, so that nobody waits for a notification that
 /// will not come.
-pub(crate) fn in_progress(view: &View<'_>) -> Markup {
+pub(crate) fn in_progress(view: &View<'_>) -> Html {
     let now = now();
     html! {
         ul.card.alerts #planned aria-label="Planned work" {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use coordinatool_observer_api::quotas::QuotaId;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::{DASH, badge, selector_links};
@@ -59,7 +59,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
 
 /// Renders the owners that are over a limit, followed by the others. Both are sorted by their used space.
 /// `kind` is `user`, `group` or `project`, and an account is the usage of one such owner.
-fn table(view: &View<'_>, summary: &Summary, kind: &str, title: &str) -> Markup {
+fn table(view: &View<'_>, summary: &Summary, kind: &str, title: &str) -> Html {
     let now = now();
     let mut accounts: Vec<_> = summary.accounts.iter().collect();
     accounts.sort_by_key(|account| {
@@ -97,7 +97,7 @@ fn table(view: &View<'_>, summary: &Summary, kind: &str, title: &str) -> Markup 
 }
 
 /// Renders the limits in OST pools, in the same order as [`table`].
-fn pool_table(view: &View<'_>, accounts: &[PoolAccount], kind: &str) -> Markup {
+fn pool_table(view: &View<'_>, accounts: &[PoolAccount], kind: &str) -> Html {
     let now = now();
     let mut accounts: Vec<_> = accounts.iter().collect();
     accounts.sort_by_key(|PoolAccount { space, .. }| {
@@ -143,7 +143,7 @@ fn owner(view: &View<'_>, kind: &str, id: QuotaId) -> String {
     if kind == "user" { view.site.names.label(&ActorKind::User.actor(&id)) } else { id }
 }
 
-fn gaps(summary: &Summary, target_count: usize) -> Markup {
+fn gaps(summary: &Summary, target_count: usize) -> Html {
     html! {
         @if summary.is_estimated {
             p {
@@ -183,7 +183,7 @@ fn worst_state(account: &Account, now: u64) -> (QuotaState, &'static str) {
 }
 
 /// `resource` is `space` or `file`.
-fn state_badge(state: QuotaState, resource: &str) -> Markup {
+fn state_badge(state: QuotaState, resource: &str) -> Html {
     match state {
         QuotaState::Unlimited => badge(Tone::Plain, "no limit"),
         QuotaState::WithinLimits => badge(Tone::Ok, "within limits"),

@@ -1,6 +1,6 @@
 //! The tables and charts of jobs, users and clients that several pages use.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use super::cell::Cell;
@@ -48,7 +48,7 @@ pub(crate) fn rate_columns(first: &str) -> [&str; 6] {
 }
 
 /// Returns the row of an actor or target: its `name`, its rates and their shares of `total`.
-pub(crate) fn rate_cells(name: Markup, rates: Rates, total: Rates) -> Vec<Cell> {
+pub(crate) fn rate_cells(name: Html, rates: Rates, total: Rates) -> Vec<Cell> {
     vec![
         Cell::header(name),
         Cell::quantity(Unit::PerSecond, rates.operations),
@@ -66,7 +66,7 @@ pub(crate) fn chart(
     series: &[(String, Vec<f32>)],
     unit: Unit,
     grid: &Grid,
-) -> Markup {
+) -> Html {
     // Mark the same incidents as on the widget that shows the total of these series.
     let figure = if unit == Unit::BytesPerSecond { "bandwidth" } else { "operations" };
     let total = Url::default().with("figure", figure).with_parameters_from(&["only"], view.url);
@@ -125,7 +125,7 @@ impl View<'_> {
     }
 
     /// Renders the selector for the period, and a warning if current rates are incomplete.
-    pub(super) fn rate_period_choice(&self, scope: &ActivityScope<'_>, period: RatePeriod) -> Markup {
+    pub(super) fn rate_period_choice(&self, scope: &ActivityScope<'_>, period: RatePeriod) -> Html {
         let missing = scope.missing_servers();
         let chosen = if period == RatePeriod::Current { "current" } else { "average" };
         html! {
@@ -169,7 +169,7 @@ impl View<'_> {
         Grid::new(&range, ((range.end - range.start) / MINUTE).clamp(6, MAX_CHART_POINTS), self.site.recorded)
     }
 
-    pub(super) fn actor_link(&self, actor: &Actor) -> Markup {
+    pub(super) fn actor_link(&self, actor: &Actor) -> Html {
         html! {
             a.name href=(actor.page().with_parameters_from(RANGE_PARAMETERS, self.url)) {
                 (self.site.names.label(actor))
@@ -177,7 +177,7 @@ impl View<'_> {
         }
     }
 
-    pub(super) fn ranking_table(&self, kind: ActorKind, ranking: Option<Ranking>) -> Markup {
+    pub(super) fn ranking_table(&self, kind: ActorKind, ranking: Option<Ranking>) -> Html {
         let id = table_id(kind);
         let title = format!("Top {id}");
         let Some(mut ranking) = ranking else {
@@ -200,7 +200,7 @@ impl View<'_> {
     }
 
     /// Renders the top jobs and clients for the page of a target.
-    pub(super) fn top_of_target(&self, name: &str) -> Markup {
+    pub(super) fn top_of_target(&self, name: &str) -> Html {
         let scope = ActivityScope::new(self.site, name);
         let period = self.chosen_rate_period(RatePeriod::Current);
         html! {
@@ -213,7 +213,7 @@ impl View<'_> {
         }
     }
 
-    fn rankings_link(&self, only: &str) -> Markup {
+    fn rankings_link(&self, only: &str) -> Html {
         let url = Url::new("/jobs").with("only", only).with_parameters_from(RANGE_PARAMETERS, self.url);
         html! { a href=(url) { "All jobs, users and clients" } }
     }
@@ -221,7 +221,7 @@ impl View<'_> {
     /// Renders the jobs, users and clients that caused the load in the time range that was selected in a
     /// chart. Renders nothing if no range is selected. `only` is a file system, server or target, or empty
     /// for the site.
-    pub(super) fn causes_of_load(&self, only: &str) -> Markup {
+    pub(super) fn causes_of_load(&self, only: &str) -> Html {
         if !time::is_fixed(self.url) {
             return html! {};
         }
@@ -259,7 +259,7 @@ impl View<'_> {
     }
 
     /// Renders the busiest actors by one measure.
-    fn summary(&self, rankings: &[(ActorKind, Option<Ranking>)], measure: &Measure) -> Markup {
+    fn summary(&self, rankings: &[(ActorKind, Option<Ranking>)], measure: &Measure) -> Html {
         let rows = busiest(rankings, measure);
         if rows.is_empty() {
             return html! { p.note { (measure.title) ": none in this time range." } };

@@ -1,7 +1,7 @@
 //! The search box and the page with its results.
 
 use coordinatool_hsm_api::FidText;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::list;
@@ -11,7 +11,7 @@ use crate::url::Url;
 
 const HINT: &str = "Target, server, job, user, client, FID or path";
 
-pub(crate) fn form(view: &View<'_>) -> Markup {
+pub(crate) fn form(view: &View<'_>) -> Html {
     let query = if view.url.path() == "/search" { Some(view.url.get("find")) } else { None };
     html! {
         form.find role="search" action="/search" {
@@ -57,7 +57,7 @@ pub(crate) fn page(
     Page::new("Search", content)
 }
 
-fn results(view: &View<'_>, hits: &[Hit]) -> Markup {
+fn results(view: &View<'_>, hits: &[Hit]) -> Html {
     view.table("results", "Results", &["Name", "Type", "Other names"]).render(
         hits,
         |hit| format!("{} {}", hit.kind, hit.name),

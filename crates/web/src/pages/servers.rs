@@ -3,7 +3,7 @@
 use coordinatool_observer_api::network::Interface;
 use coordinatool_observer_api::probe::ProbeResult;
 use coordinatool_observer_api::source_name;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::{badge, fact, link, list, or_dash, stale_warning};
@@ -49,7 +49,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
     Some(Page::new(name, content))
 }
 
-fn routes_table(view: &View<'_>, server: &Server) -> Markup {
+fn routes_table(view: &View<'_>, server: &Server) -> Html {
     view.table("routes", "LNet routes", &["Router", "Network", "State"]).render(
         &server.network.routes,
         |route| format!("{} {} {}", route.gateway, route.net, route.state),
@@ -58,7 +58,7 @@ fn routes_table(view: &View<'_>, server: &Server) -> Markup {
 }
 
 /// Renders the last probe of each target, for an observer on a client. Failed probes come first.
-fn probes_table(view: &View<'_>, client: &Server) -> Markup {
+fn probes_table(view: &View<'_>, client: &Server) -> Html {
     let mut results: Vec<_> = client.probe.targets.iter().collect();
     results.sort_by_key(|result| result.failure.is_none());
     view.table("probes", "Probes", &["Target", "Result", "#Status request", "#Open", "#Write", "#Age"])
@@ -85,7 +85,7 @@ fn probe_cells(view: &View<'_>, result: &ProbeResult) -> Vec<Cell> {
     ]
 }
 
-fn readings_table(view: &View<'_>, server: &Server) -> Markup {
+fn readings_table(view: &View<'_>, server: &Server) -> Html {
     view.table("readings", "Observer readings", &["Source", "#Age", "Problems"]).render(
         &server.sources,
         |(name, _)| (*name).clone(),
@@ -100,7 +100,7 @@ fn readings_table(view: &View<'_>, server: &Server) -> Markup {
 }
 
 /// Renders the servers that match the filter. Unresponsive servers come first.
-pub(crate) fn table(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Markup {
+pub(crate) fn table(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Html {
     let mut servers: Vec<_> = view.site.servers.iter().filter(|(name, _)| is_selected(name)).collect();
     servers.sort_by_cached_key(|(name, server)| {
         (server.connection == ConnectionState::Responding, NaturalKey::of(name))
@@ -126,7 +126,7 @@ fn server_cells(view: &View<'_>, name: &str, server: &Server) -> Vec<Cell> {
     ]
 }
 
-fn lnet_table(view: &View<'_>, name: &str, server: &Server) -> Markup {
+fn lnet_table(view: &View<'_>, name: &str, server: &Server) -> Html {
     let recent_title = format!("#Errors in the last {}", span(WINDOW_SECONDS));
     let columns = ["NID", "State", "#Health (of 1000)", "#Failed sends", "#Dropped messages", &recent_title];
     view.table("interfaces", "LNet interfaces", &columns).render(
@@ -153,7 +153,7 @@ fn recent_errors(view: &View<'_>, name: &str, server: &Server, interface: &Inter
     view.site.health.lnet_errors.get(&(name.to_owned(), interface.nid.clone())).map(Burst::count)
 }
 
-fn state(view: &View<'_>, name: &str, server: &Server) -> Markup {
+fn state(view: &View<'_>, name: &str, server: &Server) -> Html {
     match (&server.connection, &server.host.health) {
         (ConnectionState::NotPolled, _) => badge(Tone::Plain, "connecting"),
         (ConnectionState::Lost(why), _) => html! { (badge(view.fault_tone(name), "not responding")) (why) },
@@ -165,7 +165,7 @@ fn state(view: &View<'_>, name: &str, server: &Server) -> Markup {
     }
 }
 
-fn interfaces(view: &View<'_>, name: &str, server: &Server) -> Markup {
+fn interfaces(view: &View<'_>, name: &str, server: &Server) -> Html {
     let real = server.network.interfaces.iter().filter(|interface| interface.nid != "0@lo");
     list(real.map(|interface| {
         html! {

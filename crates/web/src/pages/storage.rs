@@ -2,7 +2,7 @@
 
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_observer_api::storage::{Component, ComponentState};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 
 use super::cell::Cell;
@@ -29,10 +29,10 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
 }
 
 /// Renders the components that a target depends on. The result is empty if its server reports none.
-pub(crate) fn of_target(view: &View<'_>, target: &Target) -> Markup {
+pub(crate) fn of_target(view: &View<'_>, target: &Target) -> Html {
     let nodes = worst_first(view.site.components_of(target));
     if nodes.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     view.table("components", "Storage components", &COLUMNS)
         .with_short_pages()
@@ -82,7 +82,7 @@ fn row(view: &View<'_>, node: Node<'_>) -> Vec<Cell> {
 
 /// Renders buttons for the plugin's actions on a component. Actions run through a manager, so the server must
 /// belong to an HA cluster.
-fn actions(view: &View<'_>, node: Node<'_>) -> Option<Markup> {
+fn actions(view: &View<'_>, node: Node<'_>) -> Option<Html> {
     let one = node.component();
     let verb = actions::verbs(ActionScope::Component, view.role).next()?;
     let part = format!("{}/{}", node.plugin()?, one.id);

@@ -1,7 +1,7 @@
 //! Tables with search, sorting and pagination. Cells are computed only for the visible rows, except when the
 //! user has chosen a sort column: sorting needs the cells of all matching rows.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use super::cell::Cell;
@@ -98,7 +98,7 @@ impl Table<'_> {
 
     /// Renders a column heading. Its link cycles through both directions and the default order, and starts
     /// with the largest values in a numeric column.
-    fn heading(&self, column: usize) -> Markup {
+    fn heading(&self, column: usize) -> Html {
         // `#` marks a numeric column, and the column of the buttons has no title.
         let is_numeric = self.columns[column].starts_with('#');
         let title = self.columns[column].trim_start_matches('#');
@@ -171,7 +171,7 @@ impl Table<'_> {
         rows: impl IntoIterator<Item = T>,
         search_text: impl Fn(&T) -> String,
         cells: impl Fn(&T) -> Vec<Cell>,
-    ) -> Markup {
+    ) -> Html {
         let rows: Vec<T> = rows.into_iter().collect();
         self.render_indexed(&IndexedRows {
             count: rows.len(),
@@ -180,7 +180,7 @@ impl Table<'_> {
         })
     }
 
-    fn render_indexed(&self, rows: &IndexedRows<'_>) -> Markup {
+    fn render_indexed(&self, rows: &IndexedRows<'_>) -> Html {
         let TablePage { indexes, page, page_count, total } = self.chosen_page(rows);
         html! {
             section.card id=(self.id) {
@@ -192,12 +192,12 @@ impl Table<'_> {
         }
     }
 
-    fn search_form(&self, row_count: usize) -> Markup {
+    fn search_form(&self, row_count: usize) -> Html {
         let url = self.view.url;
         let id = self.id;
         let search = url.get(id);
         if row_count <= SHORT_TABLE_ROWS && search.is_empty() {
-            return Markup::default();
+            return Html::default();
         }
 
         // A new search starts on the first page, and scrolls back to this table.
@@ -209,7 +209,7 @@ impl Table<'_> {
         get_form(&action, fields)
     }
 
-    fn body(&self, rows: impl Iterator<Item = Vec<Cell>>) -> Markup {
+    fn body(&self, rows: impl Iterator<Item = Vec<Cell>>) -> Html {
         html! {
             div.scroll {
                 table {
@@ -220,7 +220,7 @@ impl Table<'_> {
         }
     }
 
-    fn pagination(&self, page: usize, page_count: usize, row_count: usize) -> Markup {
+    fn pagination(&self, page: usize, page_count: usize, row_count: usize) -> Html {
         html! {
             p.note {
                 @if page > 1 { (self.page_button(page - 1, "Previous")) }
@@ -230,7 +230,7 @@ impl Table<'_> {
         }
     }
 
-    fn page_button(&self, page: usize, title: &str) -> Markup {
+    fn page_button(&self, page: usize, title: &str) -> Html {
         let url = self.view.url.with(&self.page_parameter(), page);
         html! { a.button href={ (url) "#" (self.id) } { (title) } }
     }

@@ -1,7 +1,7 @@
 //! The page of one target, and the tables of targets and their volumes.
 
 use coordinatool_observer_api::targets::Recovery;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::{badge, fact, link, list, or_dash, post_form, usage_bar};
@@ -51,7 +51,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
 
 /// Renders the card with the target's state, servers and usage. The age of the last reading is shown only for
 /// a target that is not known to be mounted.
-fn summary(view: &View<'_>, target: &Target) -> Markup {
+fn summary(view: &View<'_>, target: &Target) -> Html {
     let group_link = view.site.group_of(target).map(|group| {
         html! { a href=(Url::new("/ha").with("groups", &group.id)) { (group.id) } }
     });
@@ -96,7 +96,7 @@ pub(crate) fn forget(view: &View<'_>, user: &User) -> Option<Page> {
 }
 
 /// Renders a table of targets. Targets that are unmounted, in recovery or unhealthy come first.
-pub(crate) fn table(view: &View<'_>, targets: &[&Target]) -> Markup {
+pub(crate) fn table(view: &View<'_>, targets: &[&Target]) -> Html {
     let mut targets = targets.to_vec();
     targets.sort_by_cached_key(|target| {
         (
@@ -126,7 +126,7 @@ fn target_cells(view: &View<'_>, target: &Target) -> Vec<Cell> {
 }
 
 /// Renders the device of each target and its underlying disks.
-pub(crate) fn volumes(view: &View<'_>, targets: &[&Target]) -> Markup {
+pub(crate) fn volumes(view: &View<'_>, targets: &[&Target]) -> Html {
     let columns = ["Device", "Target", "Backend", "#Size", "Underlying devices", "WWID"];
     let table = view.table("volumes", "Volumes", &columns).with_short_pages();
     table.render(targets.iter().copied(), text, |target| volume_cells(view, target))
@@ -175,7 +175,7 @@ fn text(target: &&Target) -> String {
     format!("{} {} {}", target.name(), target.server, target.facts.device.as_deref().unwrap_or(""))
 }
 
-fn server(target: &Target) -> Markup {
+fn server(target: &Target) -> Html {
     html! {
         @if target.server.is_empty() {
             "–"
@@ -185,7 +185,7 @@ fn server(target: &Target) -> Markup {
     }
 }
 
-fn failover_servers(view: &View<'_>, target: &Target) -> Markup {
+fn failover_servers(view: &View<'_>, target: &Target) -> Html {
     list(view.site.standby(target).into_iter().map(|name| link("/server", name)))
 }
 
@@ -216,14 +216,14 @@ pub(crate) fn state_labels(site: &Site, target: &Target) -> Vec<String> {
     [mount_label(site, target)].into_iter().chain(findings(site, target)).map(str::to_owned).collect()
 }
 
-fn state(view: &View<'_>, target: &Target) -> Markup {
+fn state(view: &View<'_>, target: &Target) -> Html {
     html! {
         @for label in findings(view.site, target) { (badge(view.fault_tone(target.name()), label)) }
         (mount_state(view, target))
     }
 }
 
-fn mount_state(view: &View<'_>, target: &Target) -> Markup {
+fn mount_state(view: &View<'_>, target: &Target) -> Html {
     let tone = match (target.state, target.recovery()) {
         _ if view.site.is_stopped_deliberately(target) => Tone::Plain,
         (MountState::Unmounted | MountState::Unknown, _) => view.fault_tone(target.name()),
@@ -233,7 +233,7 @@ fn mount_state(view: &View<'_>, target: &Target) -> Markup {
     badge(tone, mount_label(view.site, target))
 }
 
-fn recovery_progress(recovery: &Recovery) -> Markup {
+fn recovery_progress(recovery: &Recovery) -> Html {
     let reconnected = recovery.connected_clients.or(recovery.completed_clients);
     html! {
         span.name {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coordinatool_observer_api::source_name;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use super::cell::Cell;
@@ -65,7 +65,7 @@ impl Row {
 /// Renders the latencies and the load of a target next to those of its peers, which are the similar targets
 /// of its file system. Renders nothing if the target is unmounted, or if the health rules have not run for it
 /// yet.
-pub(crate) fn comparison(view: &View<'_>, target: &Target) -> Markup {
+pub(crate) fn comparison(view: &View<'_>, target: &Target) -> Html {
     if target.state == MountState::Unmounted {
         return html! {};
     }
@@ -138,7 +138,7 @@ fn uncommitted_bytes(target: &Target) -> Option<f64> {
 }
 
 /// Renders the I/O size histograms, summed over `targets`.
-pub(crate) fn io_sizes(targets: &[&Target]) -> Markup {
+pub(crate) fn io_sizes(targets: &[&Target]) -> Html {
     let bulk_io = targets.iter().filter_map(|target| target.facts.bulk_io.as_ref());
     let requests = bulk_io.clone().flat_map(|io| &io.request_pages);
     let disk_ios = bulk_io.flat_map(|io| &io.disk_bytes);
@@ -162,7 +162,7 @@ fn histogram<'a>(
     note: &str,
     buckets: impl Iterator<Item = &'a [u64; 3]>,
     label: impl Fn(u64) -> String,
-) -> Markup {
+) -> Html {
     // Add up the buckets of the same size, which come from different targets.
     let mut by_size = BTreeMap::<u64, (f64, f64)>::new();
     for &[size, reads, writes] in buckets {
@@ -192,14 +192,14 @@ fn histogram<'a>(
     }
 }
 
-fn bar(count: f64, total: f64) -> Markup {
+fn bar(count: f64, total: f64) -> Html {
     html! {
         td { progress value=(count) max=(total.max(1.0)) aria-hidden="true" {} }
         td.number { (Unit::Count.show(count as f32)) }
     }
 }
 
-pub(crate) fn changelog(view: &View<'_>, target: &Target) -> Markup {
+pub(crate) fn changelog(view: &View<'_>, target: &Target) -> Html {
     let Some(changelog) = target.facts.changelog.as_ref().filter(|log| !log.users.is_empty()) else {
         return html! {};
     };

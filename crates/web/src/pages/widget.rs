@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{get_form, selector_links};
 use super::{Page, View};
@@ -31,7 +31,7 @@ impl View<'_> {
     }
 
     /// Renders the widget that `url` describes, for the time range of the current page.
-    pub(super) fn widget(&self, url: &Url) -> Markup {
+    pub(super) fn widget(&self, url: &Url) -> Html {
         let widget = match Widget::from_url(url) {
             Ok(widget) => widget,
             Err(why) => return html! { p.card.critical { (why) } },
@@ -53,7 +53,7 @@ impl View<'_> {
         }
     }
 
-    fn cached_chart(&self, widget: &Widget, grid: Grid) -> Markup {
+    fn cached_chart(&self, widget: &Widget, grid: Grid) -> Html {
         // Charts with longer steps stay cached for longer, because they change slowly. Until all servers have
         // been polled, charts may be incomplete and expire with the next history update.
         let lifetime_seconds =
@@ -63,15 +63,16 @@ impl View<'_> {
         let link = Url::new(widget.page()).with_parameters_from(RANGE_PARAMETERS, self.url);
         let key = (widget.clone(), grid, link.clone(), version);
         self.charts.get(key, Duration::from_secs(lifetime_seconds), || {
-            let chart = charts::draw(widget, &widget.groups(self.site, self.history, &grid), &grid, &link);
-            let bytes = chart.0.len();
-            (chart, bytes)
+            let chart = charts::draw(widget, &widget.groups(self.site, self.history, &grid), &grid, &link)
+                .into_string();
+            let bytes = chart.len();
+            (Html::from_already_escaped(chart), bytes)
         })
     }
 
     /// Renders the widgets of one file system, server or target. Each entry is a metric name, optionally
     /// followed by more URL parameters.
-    pub(super) fn widgets(&self, only: &str, metrics: &[&str]) -> Markup {
+    pub(super) fn widgets(&self, only: &str, metrics: &[&str]) -> Html {
         html! {
             div.row { (self.range_choice()) }
             (self.causes_of_load(only))
@@ -85,7 +86,7 @@ impl View<'_> {
 
     /// Renders the time range selector. Its links are a keyboard-accessible alternative to dragging in a
     /// chart.
-    pub(super) fn range_choice(&self) -> Markup {
+    pub(super) fn range_choice(&self) -> Html {
         let range = time::range(self.url, self.site.recorded);
         let plain = self.url.without(RANGE_PARAMETERS);
         let half = (range.end - range.start) / 2;
@@ -111,7 +112,7 @@ impl View<'_> {
     }
 
     /// Renders the fields in which the start and end of the time range can be typed.
-    pub(super) fn range_form(&self) -> Markup {
+    pub(super) fn range_form(&self) -> Html {
         let problem = time::range_problem(self.url, time::now());
         let value = |name| match self.url.number(name) {
             Some(at) if problem.is_none() => time::show(at, "%Y-%m-%d %H:%M:%S"),
@@ -158,7 +159,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new("Widget", content))
 }
 
-fn builder_fields(view: &View<'_>) -> Markup {
+fn builder_fields(view: &View<'_>) -> Html {
     let url = view.url;
     let charts = html! { @for (value, title, _) in CHARTS { (option(url, "chart", value, title)) } };
     let groupings = html! { @for (value, title, _) in GROUPINGS { (option(url, "by", value, title)) } };
@@ -176,7 +177,7 @@ fn builder_fields(view: &View<'_>) -> Markup {
     }
 }
 
-fn metric_options(url: &Url) -> Markup {
+fn metric_options(url: &Url) -> Html {
     html! {
         @for kind in ObjectKind::ALL {
             optgroup label=(kind.name()) {
@@ -189,6 +190,6 @@ fn metric_options(url: &Url) -> Markup {
 }
 
 /// Renders an option, which is selected if the URL has its value.
-fn option(url: &Url, parameter: &str, value: &str, title: &str) -> Markup {
+fn option(url: &Url, parameter: &str, value: &str, title: &str) -> Html {
     html! { option value=(value) selected[url.get(parameter) == value] { (title) } }
 }

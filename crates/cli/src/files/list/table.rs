@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::spelling::{trimmed, unquoted};
 
-const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
+const SEPARATORS: [u8; 3] = *b",;\t";
 /// Titles of the column that identifies the file, the preferred ones first. Case, blanks and `_` do not
 /// matter.
 const FILE_COLUMNS: [&str; 5] = ["path", "fullpath", "filepath", "filename", "fid"];

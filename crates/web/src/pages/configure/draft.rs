@@ -2,7 +2,7 @@
 //! configuration text to a manager.
 
 use coordinatool_ha_api::file_system::Draft;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Cluster, page_with_tabs, query_time_note};
 use crate::auth::Role;
@@ -47,14 +47,14 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     })
 }
 
-fn how_to_import(name: &str) -> Markup {
+fn how_to_import(name: &str) -> Html {
     html! {
         p { "On the manager's host, run " code { "ctool fs import " (name) } " to write this file." }
         p { "The import puts the mounted targets under HA management. It does not modify any device." }
     }
 }
 
-fn how_to_install(cluster: &Cluster<'_>, name: &str, draft: &Draft) -> Markup {
+fn how_to_install(cluster: &Cluster<'_>, name: &str, draft: &Draft) -> Html {
     let (option, effect) = if draft.extends {
         (" --append", "append this text to the file system's file")
     } else {

@@ -6,7 +6,7 @@ use coordinatool_ha_api::file_system::status::TargetState::{New, Retiring, Runni
 use coordinatool_ha_api::file_system::status::{FileSystemStatus, Listing, TargetState, TargetStatus};
 use coordinatool_ha_api::file_system::{Role, migration};
 use coordinatool_ha_api::ids::HostId;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Cluster, PageError, draft, incomplete_data_warnings, new_file_system, page_with_tabs};
 use crate::actions::ActionScope;
@@ -79,7 +79,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
     })
 }
 
-fn summary(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus) -> Markup {
+fn summary(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus) -> Html {
     let name = system.name.as_str();
     let is_observed = view.site.file_systems().contains_key(name);
     let parameters_page = cluster.page("/configure/parameters").with("name", name);
@@ -105,7 +105,7 @@ fn summary(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus) ->
 }
 
 /// Renders what remains to be done for an OST that is being retired. Renders nothing for other targets.
-fn retirement_steps(view: &View<'_>, cluster: &Cluster<'_>, target: &TargetStatus) -> Markup {
+fn retirement_steps(view: &View<'_>, cluster: &Cluster<'_>, target: &TargetStatus) -> Html {
     match target.state {
         TargetState::Retiring => removal_steps(cluster, &target.name),
         TargetState::Retired => html! {
@@ -115,12 +115,12 @@ fn retirement_steps(view: &View<'_>, cluster: &Cluster<'_>, target: &TargetStatu
                 (reload_button(view, cluster))
             }
         },
-        _ => Markup::default(),
+        _ => Html::default(),
     }
 }
 
 /// These steps run on a Lustre client, because only a client can verify that no files remain on the OST.
-fn removal_steps(cluster: &Cluster<'_>, ost: &str) -> Markup {
+fn removal_steps(cluster: &Cluster<'_>, ost: &str) -> Html {
     let (migrate_command, old_ending) = migration(ost);
     let migrate = html! {
         "Migrate its files. On a client that has the file system mounted at MOUNT, run: "
@@ -193,11 +193,11 @@ fn find_mgts(file_systems: &[FileSystemStatus]) -> Vec<Mgt<'_>> {
 }
 
 /// Renders a link to the Configure page of a file system.
-pub(super) fn link_to(cluster: &Cluster<'_>, name: &str) -> Markup {
+pub(super) fn link_to(cluster: &Cluster<'_>, name: &str) -> Html {
     html! { a.name href=(cluster.page("/configure/fs").with("name", name)) { (name) } }
 }
 
-fn source(system: &FileSystemStatus) -> Markup {
+fn source(system: &FileSystemStatus) -> Html {
     or_dash(system.source.as_ref().map(|source| html! { code { (source) } }))
 }
 
@@ -211,7 +211,7 @@ fn is_draft(system: &FileSystemStatus) -> bool {
     system.targets.iter().all(|target| target.state == TargetState::New || target.role == Role::Mgt)
 }
 
-fn state(system: &FileSystemStatus) -> Markup {
+fn state(system: &FileSystemStatus) -> Html {
     if system.found {
         return badge(Tone::Warning, "not imported");
     }
@@ -243,7 +243,7 @@ fn file_system_actions(
     cluster: &Cluster<'_>,
     system: &FileSystemStatus,
     extra_verbs: &[&str],
-) -> Markup {
+) -> Html {
     // If the manager does not run the file system yet, offer only the next step: import, create or reload.
     let is_mounted_but_not_imported = system.found;
     if is_mounted_but_not_imported {
@@ -277,11 +277,11 @@ fn file_system_actions(
     view.action_buttons(cluster.manager_address, ActionScope::FileSystem, &system.name, &verbs)
 }
 
-fn reload_button(view: &View<'_>, cluster: &Cluster<'_>) -> Markup {
+fn reload_button(view: &View<'_>, cluster: &Cluster<'_>) -> Html {
     view.action_buttons(cluster.manager_address, ActionScope::Cluster, &cluster.status.cluster, &["reload"])
 }
 
-fn import_button(view: &View<'_>, cluster: &Cluster<'_>, name: &str) -> Markup {
+fn import_button(view: &View<'_>, cluster: &Cluster<'_>, name: &str) -> Html {
     let url = cluster.page("/configure/draft").with("name", name).with("from", "mounted");
     html! {
         @if view.role >= draft::REQUIRED_ROLE {

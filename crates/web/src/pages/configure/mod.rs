@@ -9,7 +9,7 @@ pub(crate) mod servers;
 pub(crate) mod volumes;
 
 use coordinatool_ha_api::detailed_status::DetailedStatus;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{badge, query_error, selector_links, stale_warning};
 use super::{Page, View};
@@ -59,7 +59,7 @@ enum PageError {
 fn page_with_tabs(
     view: &View<'_>,
     title: &str,
-    content: impl FnOnce(&Cluster<'_>) -> Result<Markup, PageError>,
+    content: impl FnOnce(&Cluster<'_>) -> Result<Html, PageError>,
 ) -> Option<Page> {
     if view.site.managers.is_empty() {
         let advice = html! {
@@ -85,7 +85,7 @@ fn page_with_tabs(
     Some(Page::new(title, page))
 }
 
-fn tabs(view: &View<'_>, address: &str) -> Markup {
+fn tabs(view: &View<'_>, address: &str) -> Html {
     html! {
         p.choice {
             @for (path, title) in TABS {
@@ -99,7 +99,7 @@ fn tabs(view: &View<'_>, address: &str) -> Markup {
 }
 
 /// Renders links to the same tab of each cluster. A page that is not a tab links to the first tab.
-fn cluster_choice(view: &View<'_>, chosen: &str) -> Markup {
+fn cluster_choice(view: &View<'_>, chosen: &str) -> Html {
     let (tab, _) = TABS.into_iter().find(|(path, _)| *path == view.url.path()).unwrap_or(TABS[0]);
     let clusters = view.site.managers.iter().map(|(address, manager)| {
         (address.as_str(), manager.status.as_ref().map_or(address.as_str(), |status| &status.cluster))
@@ -108,7 +108,7 @@ fn cluster_choice(view: &View<'_>, chosen: &str) -> Markup {
 }
 
 /// Renders warnings that explain why the page's data may be incomplete.
-fn incomplete_data_warnings(warnings: &[String]) -> Markup {
+fn incomplete_data_warnings(warnings: &[String]) -> Html {
     html! {
         @if !warnings.is_empty() {
             ul.card.alerts { @for warning in warnings { li { (badge(Tone::Warning, "incomplete")) (warning) } } }
@@ -117,7 +117,7 @@ fn incomplete_data_warnings(warnings: &[String]) -> Markup {
 }
 
 /// Renders the time of a reply that is not refreshed automatically, with a refresh button.
-fn query_time_note(view: &View<'_>, query: &Query) -> Markup {
+fn query_time_note(view: &View<'_>, query: &Query) -> Html {
     html! {
         @if let Some(reply) = view.reply(query) {
             p.note {

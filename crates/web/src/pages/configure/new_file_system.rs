@@ -3,7 +3,7 @@
 
 use coordinatool_ha_api::file_system::device::Surveys;
 use coordinatool_ha_api::file_system::status::Listing;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::volumes::{DEVICE_QUERY, silent_host_warnings};
 use super::{Cluster, page_with_tabs, query_time_note};
@@ -19,7 +19,7 @@ use crate::units::bytes;
 pub(crate) const PATH: &str = "/configure/new";
 pub(crate) const REQUIRED_ROLE: Role = Role::Administrator;
 
-pub(super) fn button(view: &View<'_>, cluster: &Cluster<'_>) -> Markup {
+pub(super) fn button(view: &View<'_>, cluster: &Cluster<'_>) -> Html {
     html! {
         @if view.role >= REQUIRED_ROLE { a.button.primary href=(cluster.page(PATH)) { "New file system…" } }
     }
@@ -49,7 +49,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
 
 /// Renders the form with the name and one selector for each `free` disk. It changes nothing: submitting it
 /// opens the confirmation page of `create`.
-fn form(view: &View<'_>, cluster: &Cluster<'_>, free: &[Volume<'_>]) -> Markup {
+fn form(view: &View<'_>, cluster: &Cluster<'_>, free: &[Volume<'_>]) -> Html {
     // The second button reloads this page with the choices so far and `rest=ost`.
     let mut chosen = DiskChoice::all_in(view.url);
     if view.url.get("rest") == "ost" {
@@ -102,7 +102,7 @@ fn choose_rest_as_osts(chosen: &mut Vec<DiskChoice>, free: &[Volume<'_>]) {
 
 /// Renders the selector of one disk, with an option for each role on each host that sees the disk. Renders
 /// nothing for a disk without a serial number, by which the manager identifies it on all hosts.
-fn disk_selector(volume: &Volume<'_>, chosen: &[DiskChoice]) -> Markup {
+fn disk_selector(volume: &Volume<'_>, chosen: &[DiskChoice]) -> Html {
     let devices_by_host = &volume.seen;
     let (Some(serial), Some((_, device))) = (volume.serial, devices_by_host.first()) else { return html! {} };
     let hosts: Vec<_> = devices_by_host.iter().map(|(host, _)| host.as_str()).collect();

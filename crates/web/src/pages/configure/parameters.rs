@@ -2,7 +2,7 @@
 //! differences.
 
 use coordinatool_ha_api::file_system::parameters::{Method, ParameterStatus, ParametersStatus, Side};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::file_systems::link_to;
 use super::{Cluster, PageError, incomplete_data_warnings, page_with_tabs, query_time_note};
@@ -80,14 +80,14 @@ fn search_text(parameter: &ParameterStatus) -> String {
     format!("{} {}", parameter.name, parameter.description.as_ref().map_or("", |known| &known.help))
 }
 
-fn counts(parameters: &[ParameterStatus]) -> Markup {
+fn counts(parameters: &[ParameterStatus]) -> Html {
     let set = parameters.iter().filter(|parameter| !parameter.settings.is_empty()).count();
     let differing = parameters.iter().filter(|parameter| !parameter.differences.is_empty()).count();
     html! { ": " (set) " set, " (differing) " with differences." }
 }
 
 /// Renders the form for a parameter that is not in the list.
-fn other_parameter_form(cluster: &Cluster<'_>, system: &str) -> Markup {
+fn other_parameter_form(cluster: &Cluster<'_>, system: &str) -> Html {
     let fields = html! {
         label {
             "Other parameter "
@@ -129,7 +129,7 @@ fn row(
     ]
 }
 
-fn first_differences(parameter: &ParameterStatus) -> Markup {
+fn first_differences(parameter: &ParameterStatus) -> Html {
     let omitted = parameter.differences.len().saturating_sub(MAX_DIFFERENCES_SHOWN);
     html! {
         @for difference in parameter.differences.iter().take(MAX_DIFFERENCES_SHOWN) {
@@ -139,7 +139,7 @@ fn first_differences(parameter: &ParameterStatus) -> Markup {
     }
 }
 
-fn settings(parameter: &ParameterStatus) -> Markup {
+fn settings(parameter: &ParameterStatus) -> Html {
     html! {
         @if parameter.settings.is_empty() { (DASH) }
         @for setting in &parameter.settings {
@@ -186,7 +186,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
     })
 }
 
-fn value_form(cluster: &Cluster<'_>, system: &str, parameter: &ParameterStatus) -> Markup {
+fn value_form(cluster: &Cluster<'_>, system: &str, parameter: &ParameterStatus) -> Html {
     let fields = html! {
         input name="value" value=[parameter.present()] aria-label="Value" autocapitalize="none" required;
         button.primary { "Set…" }
@@ -194,8 +194,8 @@ fn value_form(cluster: &Cluster<'_>, system: &str, parameter: &ParameterStatus) 
     get_form(&action_url(cluster, system, &parameter.name, "set"), fields)
 }
 
-fn facts(parameter: &ParameterStatus) -> Markup {
-    let Some(description) = &parameter.description else { return Markup::default() };
+fn facts(parameter: &ParameterStatus) -> Html {
+    let Some(description) = &parameter.description else { return Html::default() };
     let used_by = match description.side {
         Side::Server => "servers",
         Side::Client => "clients",
@@ -210,7 +210,7 @@ fn facts(parameter: &ParameterStatus) -> Markup {
     }
 }
 
-fn settings_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
+fn settings_table(view: &View<'_>, parameter: &ParameterStatus) -> Html {
     view.table("mgs", "Settings on the MGS", &["Name", "Value", "Name in conf_param"])
         .with_short_pages()
         .render(
@@ -226,7 +226,7 @@ fn settings_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
         )
 }
 
-fn values_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
+fn values_table(view: &View<'_>, parameter: &ParameterStatus) -> Html {
     let mut values: Vec<_> = parameter.values.iter().collect();
     values.sort_by_cached_key(|live| NaturalKey::of(live.host.as_str()));
     view.table("servers", "Values on the servers", &["Server", "Name", "Value"]).with_short_pages().render(
@@ -236,7 +236,7 @@ fn values_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
     )
 }
 
-fn changes_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
+fn changes_table(view: &View<'_>, parameter: &ParameterStatus) -> Html {
     view.table("changes", "Changes", &["Time", "Old value", "New value", "User", "Reason"])
         .with_short_pages()
         .render(
@@ -254,7 +254,7 @@ fn changes_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
         )
 }
 
-fn state(parameter: &ParameterStatus, mgs_settings: MgsSettings) -> Markup {
+fn state(parameter: &ParameterStatus, mgs_settings: MgsSettings) -> Html {
     if mgs_settings == MgsSettings::Unreadable {
         badge(Tone::Plain, "unknown")
     } else if !parameter.differences.is_empty() {
@@ -274,7 +274,7 @@ fn action_url(cluster: &Cluster<'_>, system: &str, parameter: &str, verb: &str) 
     actions::url(cluster.manager_address, ActionScope::Parameter, system, verb).with("part", parameter)
 }
 
-fn unset_button(view: &View<'_>, cluster: &Cluster<'_>, parameter: &ParameterStatus) -> Markup {
+fn unset_button(view: &View<'_>, cluster: &Cluster<'_>, parameter: &ParameterStatus) -> Html {
     let action = action_url(cluster, view.url.get("name"), &parameter.name, "unset");
     html! {
         @if may_set(view) && parameter.is_notable() {

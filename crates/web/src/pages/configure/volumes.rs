@@ -2,7 +2,7 @@
 
 use coordinatool_ha_api::file_system::device::{Surveys, why_not_free};
 use coordinatool_ha_api::file_system::status::Listing;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Cluster, draft, incomplete_data_warnings, new_file_system, page_with_tabs, query_time_note};
 use crate::collect::Query;
@@ -50,7 +50,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     })
 }
 
-fn draft_form(cluster: &Cluster<'_>, free_volumes: usize) -> Markup {
+fn draft_form(cluster: &Cluster<'_>, free_volumes: usize) -> Html {
     let fields = html! {
         label {
             "File system name " input name="name" size="10" maxlength="8" autocapitalize="none" required;
@@ -60,7 +60,7 @@ fn draft_form(cluster: &Cluster<'_>, free_volumes: usize) -> Markup {
     get_form(&cluster.page("/configure/draft"), fields)
 }
 
-pub(super) fn silent_host_warnings(surveys: &Surveys) -> Markup {
+pub(super) fn silent_host_warnings(surveys: &Surveys) -> Html {
     let silent = surveys.hosts.iter().filter_map(|one| Some((&one.host, one.error.as_ref()?)));
     let warnings: Vec<_> = silent
         .map(|(host, why)| {
@@ -158,7 +158,7 @@ fn row(cluster: &Cluster<'_>, volume: &Volume<'_>) -> Vec<Cell> {
 }
 
 /// Renders each path of a volume once, with the hosts on which the volume has that path.
-fn hosts_by_path(volume: &Volume<'_>) -> Markup {
+fn hosts_by_path(volume: &Volume<'_>) -> Html {
     let mut paths: Vec<(&str, Vec<&str>)> = Vec::new();
     for (host, device) in &volume.seen {
         match paths.iter_mut().find(|(path, _)| *path == device.path) {

@@ -2,7 +2,7 @@
 //! namespace, so that a lost file system can be rebuilt.
 
 use coordinatool_policy_api::status::{CatalogStatus, Status};
-use maud::Markup;
+use maud::Html;
 
 use super::size;
 use crate::pages::View;
@@ -11,7 +11,7 @@ use crate::pages::parts::{badge, or_dash};
 use crate::pages::tone::Tone;
 use crate::time::span;
 
-pub(crate) fn table(view: &View<'_>, status: &Status) -> Markup {
+pub(crate) fn table(view: &View<'_>, status: &Status) -> Html {
     view.table("catalogs", "Catalogs", &["Destination", "State", "Age", "Size"]).render(
         &status.catalogs,
         |catalog| catalog.destination.clone(),
@@ -27,7 +27,7 @@ pub(crate) fn table(view: &View<'_>, status: &Status) -> Markup {
     )
 }
 
-fn state(catalog: &CatalogStatus) -> Markup {
+fn state(catalog: &CatalogStatus) -> Html {
     if catalog.overdue {
         badge(Tone::Warning, "overdue")
     } else if catalog.error.is_some() {

@@ -1,7 +1,7 @@
 //! The parts that the listings of the usage and of the deleted files share. The parameter `in` has the directory.
 
 use coordinatool_policy_api::replies::{DirectoryEntry, DirectoryListing};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{count, size};
 use crate::data_reports::DIRECTORY_PARAMETER;
@@ -14,7 +14,7 @@ fn url_of(view: &View<'_>, directory: &str) -> Url {
 }
 
 /// Renders the path of the directory, with a link to each directory above it.
-pub(super) fn trail(view: &View<'_>) -> Markup {
+pub(super) fn trail(view: &View<'_>) -> Html {
     let path = view.url.get(DIRECTORY_PARAMETER).trim_matches('/');
     let ends = path.match_indices('/').map(|(position, _)| position).chain([path.len()]);
     html! {
@@ -50,6 +50,6 @@ pub(super) fn first_cells(view: &View<'_>, entry: &DirectoryEntry) -> Vec<Cell> 
 }
 
 /// `command` lists everything.
-pub(super) fn cut_off_note(listing: &DirectoryListing, command: &str) -> Markup {
+pub(super) fn cut_off_note(listing: &DirectoryListing, command: &str) -> Html {
     html! { @if listing.cut_off { p.note { "The list is cut off. For all of it, run " code { (command) } } } }
 }

@@ -7,7 +7,7 @@ use coordinatool_policy_api::replies::{DirectoryListing, RulePreview};
 use coordinatool_policy_api::rule::Mode;
 use coordinatool_policy_api::survey::profiles::OwnerKind;
 use coordinatool_policy_api::survey::totals::LargeFile;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{back_button, directories, number, share_cell, time};
 use crate::actions::ActionScope;
@@ -64,7 +64,7 @@ pub(crate) fn largest(
     Page::new(format!("Largest directories and files of {name}"), content)
 }
 
-fn largest_directories(view: &View<'_>, listing: &DirectoryListing) -> Markup {
+fn largest_directories(view: &View<'_>, listing: &DirectoryListing) -> Html {
     let mut entries: Vec<_> = listing.entries.iter().collect();
     entries.sort_by_key(|entry| Reverse(entry.amount.bytes));
     let total_bytes = entries.iter().fold(0, |sum: u64, entry| sum.saturating_add(entry.amount.bytes));
@@ -112,14 +112,14 @@ pub(crate) fn preview(view: &View<'_>, preview: Option<&RulePreview>) -> Option<
     Some(Page::new(format!("Preview: rule {} of {name}", rule.name), content))
 }
 
-fn amounts(preview: &RulePreview) -> Markup {
+fn amounts(preview: &RulePreview) -> Html {
     html! {
         section.card #amounts {
             dl.numbers {
-                (number("Matching", preview.matching, Markup::default()))
-                (number("Next run, up to", preview.next_run, Markup::default()))
+                (number("Matching", preview.matching, Html::default()))
+                (number("Next run, up to", preview.next_run, Html::default()))
                 @if let Some(amount) = preview.at_watermark {
-                    (number("At the watermark, up to", amount, Markup::default()))
+                    (number("At the watermark, up to", amount, Html::default()))
                 }
                 div.end { dt { "Counted at" } dd { div.note { (time(preview.time)) } } }
             }
@@ -131,7 +131,7 @@ fn amounts(preview: &RulePreview) -> Markup {
     }
 }
 
-fn first_files(view: &View<'_>, preview: &RulePreview) -> Markup {
+fn first_files(view: &View<'_>, preview: &RulePreview) -> Html {
     view.table("files", "The first files that a run would act on", &["Path", "#Size"]).render(
         &preview.files,
         |file| file.path.clone(),

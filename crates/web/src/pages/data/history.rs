@@ -1,7 +1,7 @@
 //! A year of daily usage by user, group or project, as a chart and a table.
 
 use coordinatool_policy_api::survey::history::{DailySum, DailyUsage};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{back_button, unix_time};
 use crate::charts;
@@ -74,7 +74,7 @@ fn label(view: &View<'_>, query: HistoryQuery, id: Option<u32>) -> String {
     id.map_or_else(|| "all others".to_owned(), |id| owner_label(view.site, query.kind, id))
 }
 
-fn owner_form(view: &View<'_>, query: HistoryQuery) -> Markup {
+fn owner_form(view: &View<'_>, query: HistoryQuery) -> Html {
     let fields = html! {
         label {
             "Only the id "
@@ -87,7 +87,7 @@ fn owner_form(view: &View<'_>, query: HistoryQuery) -> Markup {
 
 /// Renders the chart. It has a gap for a day on which the policy engine did not sum up the usage, and for a
 /// day whose allocated space is unknown.
-fn chart(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Markup {
+fn chart(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Html {
     let last_day = days.last().map_or(0, day_number);
     let first_day = days.first().map_or(0, day_number).min(last_day.saturating_sub(MIN_CHART_DAYS - 1));
     let grid = Grid::of_days(first_day..last_day + 1);
@@ -125,7 +125,7 @@ fn chart(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Markup {
     charts::stacked(&named, unit, &grid)
 }
 
-fn table(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Markup {
+fn table(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Html {
     let newest_first = days.chunks(1).rev().flat_map(|day| rows(query, day));
     view.table("days", "Days", &["Date", "Owner", "#Files", "#Size", "#Allocated"]).render(
         newest_first,

@@ -1,7 +1,7 @@
 //! Renders the state of the policy engine's file index, and of the changelogs and engines that maintain it.
 
 use coordinatool_policy_api::status::{IndexStatus, Status};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{count, size, time};
 use crate::pages::View;
@@ -11,7 +11,7 @@ use crate::pages::tone::Tone;
 use crate::site::ConnectionState;
 use crate::site::policy::Engine;
 
-pub(crate) fn summary(status: &Status, index: &IndexStatus) -> Markup {
+pub(crate) fn summary(status: &Status, index: &IndexStatus) -> Html {
     let state = if index.complete { badge(Tone::Ok, "complete") } else { badge(Tone::Warning, "incomplete") };
     let scan_end = index.completed_scan.as_ref().and_then(|scan| scan.ended);
     html! {
@@ -30,7 +30,7 @@ pub(crate) fn summary(status: &Status, index: &IndexStatus) -> Markup {
     }
 }
 
-pub(crate) fn changelogs(view: &View<'_>, status: &Status) -> Markup {
+pub(crate) fn changelogs(view: &View<'_>, status: &Status) -> Html {
     view.table("changelogs", "Changelogs", &["MDT", "User", "#Last record", "#Lag"])
         .with_short_pages()
         .render(
@@ -52,7 +52,7 @@ pub(crate) fn changelogs(view: &View<'_>, status: &Status) -> Markup {
         )
 }
 
-pub(crate) fn engines(view: &View<'_>, group: &str) -> Markup {
+pub(crate) fn engines(view: &View<'_>, group: &str) -> Html {
     let engines = view.site.engines.values().filter(|engine| engine.group == group);
     view.table("engines", "Policy engines", &["Address", "Role", "Version"]).render(
         engines,
@@ -67,7 +67,7 @@ pub(crate) fn engines(view: &View<'_>, group: &str) -> Markup {
     )
 }
 
-fn role(view: &View<'_>, engine: &Engine) -> Markup {
+fn role(view: &View<'_>, engine: &Engine) -> Html {
     match (&engine.connection, &engine.status) {
         (ConnectionState::Lost(_), _) => {
             badge(view.fault_tone(engine.fsname().unwrap_or(&engine.group)), "not responding")

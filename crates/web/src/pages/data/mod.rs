@@ -17,7 +17,7 @@ use coordinatool_policy_api::file::Amount;
 use coordinatool_policy_api::status::Status;
 use coordinatool_policy_api::survey::usage::{Headline, Unarchived};
 use coordinatool_policy_api::time::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cell::Cell;
 use super::parts::{badge, fact, selector_links, stale_warning};
@@ -67,7 +67,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new(format!("Data of {name}"), content))
 }
 
-fn report_buttons(view: &View<'_>, name: &str) -> Markup {
+fn report_buttons(view: &View<'_>, name: &str) -> Html {
     html! {
         a.button href=(Url::of("/data/history", name)) { "Usage history" } " "
         @if view.role >= ROLE_FOR_PATHS {
@@ -80,11 +80,11 @@ fn report_buttons(view: &View<'_>, name: &str) -> Markup {
 }
 
 /// Renders the button that leads from a report back to the Data page.
-fn back_button(view: &View<'_>) -> Markup {
+fn back_button(view: &View<'_>) -> Html {
     html! { a.button href=(Url::of("/data", view.url.get("name"))) { "Back" } }
 }
 
-fn no_engine_note() -> Markup {
+fn no_engine_note() -> Html {
     html! {
         p.card {
             "No policy engine has responded. Each file system that runs coordinatool-policy needs a line in "
@@ -95,8 +95,8 @@ fn no_engine_note() -> Markup {
 
 /// Renders the parts of the page that need the index. Renders nothing for a standby engine, which has no
 /// index.
-fn sections_from_index(view: &View<'_>, engine: &Engine, status: &Status) -> Markup {
-    let Some(index) = &status.index else { return Markup::default() };
+fn sections_from_index(view: &View<'_>, engine: &Engine, status: &Status) -> Html {
+    let Some(index) = &status.index else { return Html::default() };
     html! {
         (overview::cards(view, status, engine.usage.as_deref()))
         (rules::tables(view, engine))
@@ -106,7 +106,7 @@ fn sections_from_index(view: &View<'_>, engine: &Engine, status: &Status) -> Mar
 }
 
 /// Renders the rules and recent runs of a file system.
-pub(crate) fn rules_and_runs(view: &View<'_>, name: &str) -> Markup {
+pub(crate) fn rules_and_runs(view: &View<'_>, name: &str) -> Html {
     html! {
         @if let Some(engine) = view.site.engine_of(name) {
             div { (stale_warning(&engine.connection)) } (rules::tables(view, engine))
@@ -115,7 +115,7 @@ pub(crate) fn rules_and_runs(view: &View<'_>, name: &str) -> Markup {
 }
 
 /// Renders one line that shows how much data of a file system has no archive copy.
-pub(crate) fn unarchived_summary(view: &View<'_>, name: &str) -> Option<Markup> {
+pub(crate) fn unarchived_summary(view: &View<'_>, name: &str) -> Option<Html> {
     let engine = view.site.engine_of(name)?;
     let headline = engine.status.as_ref()?.headline.as_ref()?;
     Some(html! {
@@ -126,11 +126,11 @@ pub(crate) fn unarchived_summary(view: &View<'_>, name: &str) -> Option<Markup> 
     })
 }
 
-fn number(title: &str, amount: Amount, detail: Markup) -> Markup {
+fn number(title: &str, amount: Amount, detail: Html) -> Html {
     fact(title, html! { (size(amount.bytes)) div.note { (files(amount.files)) (detail) } })
 }
 
-fn oldest(headline: &Headline, part: Unarchived) -> Markup {
+fn oldest(headline: &Headline, part: Unarchived) -> Html {
     html! {
         @if let Some(file) = part.oldest { ", oldest " (span(headline.time.since(file.since).as_secs())) }
     }

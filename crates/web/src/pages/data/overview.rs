@@ -6,7 +6,7 @@ use coordinatool_policy_api::rule::{Mode, RunEnd};
 use coordinatool_policy_api::status::{RuleStatus, Status};
 use coordinatool_policy_api::survey::profiles::OwnerKind;
 use coordinatool_policy_api::survey::usage::{Headline, Usage};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::rules::amount_text;
 use super::{number, oldest, size, time};
@@ -28,7 +28,7 @@ const STATES: [(HsmState, &str); 5] = [
     (HsmState::Released, "released"),
 ];
 
-pub(super) fn cards(view: &View<'_>, status: &Status, usage: Option<&Usage>) -> Markup {
+pub(super) fn cards(view: &View<'_>, status: &Status, usage: Option<&Usage>) -> Html {
     html! {
         div.grid #headline {
             @match &status.headline {
@@ -50,7 +50,7 @@ pub(super) fn cards(view: &View<'_>, status: &Status, usage: Option<&Usage>) -> 
     }
 }
 
-fn what_fills(view: &View<'_>, fsname: &str, headline: &Headline, usage: Option<&Usage>) -> Markup {
+fn what_fills(view: &View<'_>, fsname: &str, headline: &Headline, usage: Option<&Usage>) -> Html {
     let users = usage.into_iter().flat_map(|usage| &usage.by_user.top).take(MAX_ROWS);
     let rows = users
         .map(|user| (format!("user {}", owner_label(view.site, OwnerKind::User, user.id)), user.tally.bytes));
@@ -58,8 +58,8 @@ fn what_fills(view: &View<'_>, fsname: &str, headline: &Headline, usage: Option<
         section.card.summary {
             h2 { "What fills the file system" }
             dl.numbers {
-                (number("All files", headline.total, Markup::default()))
-                (number("Deleted, with a copy", headline.deleted_with_copy, Markup::default()))
+                (number("All files", headline.total, Html::default()))
+                (number("Deleted, with a copy", headline.deleted_with_copy, Html::default()))
             }
             (bars(rows, headline.total.bytes))
             @if view.role >= ROLE_FOR_PATHS {
@@ -69,7 +69,7 @@ fn what_fills(view: &View<'_>, fsname: &str, headline: &Headline, usage: Option<
     }
 }
 
-fn not_yet_safe(headline: &Headline, usage: Option<&Usage>) -> Markup {
+fn not_yet_safe(headline: &Headline, usage: Option<&Usage>) -> Html {
     let Headline { unarchived, covered, .. } = *headline;
     let rows = STATES
         .into_iter()
@@ -86,7 +86,7 @@ fn not_yet_safe(headline: &Headline, usage: Option<&Usage>) -> Markup {
     }
 }
 
-fn bars(rows: impl Iterator<Item = (String, u64)>, total_bytes: u64) -> Markup {
+fn bars(rows: impl Iterator<Item = (String, u64)>, total_bytes: u64) -> Html {
     html! {
         table.bars {
             @for (label, bytes) in rows {
@@ -100,7 +100,7 @@ fn bars(rows: impl Iterator<Item = (String, u64)>, total_bytes: u64) -> Markup {
     }
 }
 
-fn next_runs(status: &Status) -> Markup {
+fn next_runs(status: &Status) -> Html {
     let mut rules: Vec<_> = status.rules.iter().collect();
     rules.sort_by_key(|rule| (rule.mode != Mode::Active, rule.state.current.is_none(), rule.state.next_run));
     html! {

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use coordinatool_policy_api::file::Amount;
 use coordinatool_policy_api::rule::{Mode, RunEnd, RunReport};
 use coordinatool_policy_api::status::{RuleStatus, Status};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{count, files, size, time, unix_time};
 use crate::actions::ActionScope;
@@ -18,11 +18,11 @@ use crate::site::policy::Engine;
 use crate::units::Unit;
 use crate::url::Url;
 
-pub(crate) fn tables(view: &View<'_>, engine: &Engine) -> Markup {
+pub(crate) fn tables(view: &View<'_>, engine: &Engine) -> Html {
     html! { @if let Some(status) = &engine.status { (rules(view, engine, status)) (runs(view, status)) } }
 }
 
-fn rules(view: &View<'_>, engine: &Engine, status: &Status) -> Markup {
+fn rules(view: &View<'_>, engine: &Engine, status: &Status) -> Html {
     let columns = ["Rule", "Mode", "Description", "Last run", "Next run", "#Done in total", ""];
     view.table("rules", "Policy rules", &columns).render(
         &status.rules,
@@ -84,7 +84,7 @@ fn next_run(rule: &RuleStatus) -> Cell {
 }
 
 /// Renders the runs in progress, followed by the others, newest first.
-fn runs(view: &View<'_>, status: &Status) -> Markup {
+fn runs(view: &View<'_>, status: &Status) -> Html {
     let mut runs = Vec::new();
     for RuleStatus { name, state, .. } in &status.rules {
         let current = state.current.iter().filter(|run| run.selected.files > 0);
@@ -129,7 +129,7 @@ fn result_text(run: &RunReport) -> String {
     run.end.map_or_else(|| "running".to_owned(), |end| end.to_string())
 }
 
-fn result(run: &RunReport) -> Markup {
+fn result(run: &RunReport) -> Html {
     let tone = match run.end {
         Some(RunEnd::TooManyErrors | RunEnd::SpaceNotFreed) => Tone::Failed,
         Some(RunEnd::OutOfCandidates | RunEnd::ClockJump) => Tone::Warning,

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::io;
 
 use coordinatool_policy_api::replies::{DirectoryListing, UndeleteResult};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::files::path_cell;
 use super::{back_button, directories, unix_time};
@@ -42,7 +42,7 @@ pub(crate) fn form(view: &View<'_>, deleted: &io::Result<DirectoryListing>) -> O
     Some(Page::new(format!("Undelete files in {name}"), content))
 }
 
-fn deleted_files(view: &View<'_>, engine_address: &str, listing: &DirectoryListing) -> Markup {
+fn deleted_files(view: &View<'_>, engine_address: &str, listing: &DirectoryListing) -> Html {
     let mut entries: Vec<_> = listing.entries.iter().collect();
     entries.sort_by_key(|entry| Reverse(entry.deleted));
 

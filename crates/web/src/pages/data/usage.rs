@@ -4,7 +4,7 @@ use coordinatool_policy_api::file::HsmState;
 use coordinatool_policy_api::survey::profiles::OwnerKind;
 use coordinatool_policy_api::survey::totals::{age_class_name, size_class_name};
 use coordinatool_policy_api::survey::usage::{Owners, Tally, Usage};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::share_cell;
 use crate::data_reports::owner_label;
@@ -31,7 +31,7 @@ struct Row {
     tally: Tally,
 }
 
-pub(crate) fn tables(view: &View<'_>, fsname: &str, usage: &Usage) -> Markup {
+pub(crate) fn tables(view: &View<'_>, fsname: &str, usage: &Usage) -> Html {
     let ages = class_rows(age_class_name, usage.by_age.iter().map(|class| class.tally));
     let sizes = class_rows(size_class_name, usage.by_size.iter().map(|class| class.tally));
     let users = owner_rows(view, fsname, OwnerKind::User, &usage.by_user);
@@ -62,7 +62,7 @@ pub(crate) fn tables(view: &View<'_>, fsname: &str, usage: &Usage) -> Markup {
     }
 }
 
-fn tally_table(view: &View<'_>, usage: &Usage, grouping: &str, first_column: &str, rows: Vec<Row>) -> Markup {
+fn tally_table(view: &View<'_>, usage: &Usage, grouping: &str, first_column: &str, rows: Vec<Row>) -> Html {
     let columns = [first_column, "#Files", "#Size", "Share", "#Allocated", "#Released", "#Without a copy"];
     view.table(grouping, &format!("Usage by {grouping}"), &columns).with_short_pages().render(
         rows,
@@ -78,7 +78,7 @@ fn tally_table(view: &View<'_>, usage: &Usage, grouping: &str, first_column: &st
     )
 }
 
-fn states(view: &View<'_>, usage: &Usage) -> Markup {
+fn states(view: &View<'_>, usage: &Usage) -> Html {
     let table = view.table("state", "Usage by state", &["HSM state", "#Files", "#Size", "Share", "Meaning"]);
     table.render(
         STATES,
@@ -110,7 +110,7 @@ fn owner_rows(view: &View<'_>, fsname: &str, kind: OwnerKind, owners: &Owners) -
 }
 
 /// Returns the cells with which the rows of all usage tables begin.
-fn amount_cells(usage: &Usage, name: Markup, files: u64, bytes: u64) -> Vec<Cell> {
+fn amount_cells(usage: &Usage, name: Html, files: u64, bytes: u64) -> Vec<Cell> {
     vec![
         Cell::header(name),
         Cell::quantity(Unit::Count, files as f32),

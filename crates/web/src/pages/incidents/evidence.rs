@@ -1,6 +1,6 @@
 //! Selects the charts and tables that show an incident.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::alerts::Fault;
 use crate::events::Subsystem;
@@ -15,7 +15,7 @@ use crate::url::Url;
 const MARGIN_SECONDS: u64 = 600;
 
 /// Renders the evidence for the time around an incident.
-pub(crate) fn of(view: &View<'_>, record: &IncidentRecord) -> Markup {
+pub(crate) fn of(view: &View<'_>, record: &IncidentRecord) -> Html {
     let url = view.url.with_parameters_from(time::RANGE_PARAMETERS, &time_range(view, record));
     let view = &View { url: &url, ..*view };
 
@@ -63,11 +63,11 @@ fn time_range(view: &View<'_>, record: &IncidentRecord) -> Url {
 }
 
 /// Renders the tables that have no history, and are therefore evidence only while the incident lasts.
-fn current_state(view: &View<'_>, record: &IncidentRecord, target: Option<&Target>) -> Markup {
+fn current_state(view: &View<'_>, record: &IncidentRecord, target: Option<&Target>) -> Html {
     match (record.cause.fault, target) {
         (fault, _) if fault.is_of_policy_engine() => pages::data::rules_and_runs(view, &record.cause.subject),
         _ if record.cause.subsystem == Subsystem::Hsm => hsm::queues_and_movers(view, &record.cause.subject),
-        (_, None) | (Fault::JobStorm, _) => Markup::default(),
+        (_, None) | (Fault::JobStorm, _) => Html::default(),
         (fault, Some(target)) if can_involve_disks(fault) => html! {
             (target_health::comparison(view, target)) (storage::of_target(view, target))
         },

@@ -2,7 +2,7 @@
 
 mod evidence;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::alerts::{advice, alert_details, alert_text, headline, logs_button, silence_form};
 use super::cell::Cell;
@@ -18,7 +18,7 @@ const MAX_INCIDENTS_ON_DASHBOARD: usize = 4;
 const MAX_EFFECTS_IN_SUMMARY: usize = 2;
 
 /// Renders the incidents with the highest impact that are not muted.
-pub(crate) fn most_urgent(view: &View<'_>) -> Markup {
+pub(crate) fn most_urgent(view: &View<'_>) -> Html {
     let open: Vec<_> = view.incidents.open.iter().filter(|incident| !incident.alerts.is_muted()).collect();
     html! {
         ul.card.alerts #incidents aria-label="Open incidents" {
@@ -90,7 +90,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
     Some(Page::new(format!("Incident {id}"), content))
 }
 
-fn timeline(record: &IncidentRecord) -> Markup {
+fn timeline(record: &IncidentRecord) -> Html {
     html! {
         section.card #timeline {
             h2 { "Timeline" }
@@ -106,7 +106,7 @@ fn timeline(record: &IncidentRecord) -> Markup {
     }
 }
 
-fn related_alerts(view: &View<'_>, alerts: &[Alert]) -> Markup {
+fn related_alerts(view: &View<'_>, alerts: &[Alert]) -> Html {
     view.table("alerts", "Related alerts", &["Alert and recommended action", "Since"])
         .with_short_pages()
         .render(
@@ -125,7 +125,7 @@ pub(crate) fn form(view: &View<'_>, user: &User) -> Option<Page> {
 }
 
 /// Renders an open incident in a few lines: its cause, its first effects, the advice and its duration.
-fn summary(view: &View<'_>, incident: &Incident) -> Markup {
+fn summary(view: &View<'_>, incident: &Incident) -> Html {
     let Incident { record, alerts } = incident;
     let severity = severity_name(alerts.severity());
     let tone = if alerts.is_muted() { Tone::Plain } else { Tone::of_alert(alerts.severity()) };
@@ -156,7 +156,7 @@ fn summary(view: &View<'_>, incident: &Incident) -> Markup {
     }
 }
 
-fn buttons(view: &View<'_>, incident: &Incident) -> Markup {
+fn buttons(view: &View<'_>, incident: &Incident) -> Html {
     html! {
         a.button.primary href=(incident.record.url()) { "Evidence" } " "
         (logs_button(&incident.alerts.cause))
@@ -164,7 +164,7 @@ fn buttons(view: &View<'_>, incident: &Incident) -> Markup {
     }
 }
 
-fn acknowledge_button(view: &View<'_>, incident: &Incident) -> Markup {
+fn acknowledge_button(view: &View<'_>, incident: &Incident) -> Html {
     let is_silenced = incident.alerts.iter().all(|alert| alert.silence.is_some());
     html! {
         @if view.role >= Role::Operator {
@@ -175,7 +175,7 @@ fn acknowledge_button(view: &View<'_>, incident: &Incident) -> Markup {
     }
 }
 
-fn past_cause(record: &IncidentRecord) -> Markup {
+fn past_cause(record: &IncidentRecord) -> Html {
     html! {
         (badge(Tone::Plain, severity_name(record.severity)))
         a href=(record.cause.page) { (record.cause.subject) } ": "
