@@ -6,7 +6,7 @@
 case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# \?//;p}' "tests/${0##*/}"; exit ;; esac
 
 build() {
-	local missing=() features=(--no-default-features --features "$1") library
+	local missing=() features=(--no-default-features --features "$1") messages library
 	shift
 	# shellcheck disable=SC2034 # Used by the script that sources this file.
 	programs=${CARGO_TARGET_DIR:-target}/debug
@@ -23,14 +23,15 @@ build() {
 	[[ ! -e $programs/coordinatool-observer ]] || features=()
 
 	# With `--workspace` and these settings, the tests reuse every crate that has no features of ours.
-	(
+	messages=$(
 		. xtask/settings.sh
 		# rustc's allocator, jemalloc, is faster with huge pages.
-		MALLOC_CONF=thp:always,metadata_thp:always cargo build --workspace "${features[@]}" "${@/#/--bin=}"
+		MALLOC_CONF=thp:always,metadata_thp:always cargo build --workspace "${features[@]}" "${@/#/--bin=}" \
+			--message-format json-render-diagnostics
 	)
 
-	# Cargo builds the shared libraries as dependencies of the harness, and therefore leaves them in `deps`.
+	# Cargo builds the shared libraries as dependencies of the harness, and therefore not beside the programs.
 	for library in libcoordinatool_client.so liblustreapi.so; do
-		ln -sf "deps/$library" "$programs/$library"
+		ln -sfr "$(grep -o "[^\"]*/$library" <<<"$messages")" "$programs/$library"
 	done
 }

@@ -137,13 +137,9 @@ pub fn build(packages: &[&str]) -> Result<(), String> {
     if std::env::var_os("COORDINATOOL_TEST_BUILT").is_some() {
         return Ok(());
     }
-    let own = std::env::current_exe().map_err(|error| error.to_string())?;
-    // <profile>/deps/<this program>
-    let directory = own
-        .ancestors()
-        .nth(2)
-        .and_then(Path::file_name)
-        .ok_or("cannot determine the build profile from the executable's path")?;
+    let directory = harness::profile_directory();
+    let directory =
+        directory.file_name().ok_or("cannot determine the build profile from the executable's path")?;
     let profile = if directory == "debug" { "dev".as_ref() } else { directory };
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(["build", "--quiet"]).args(packages.iter().flat_map(|package| ["-p", package]));

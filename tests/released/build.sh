@@ -17,15 +17,15 @@ commits=("$@")
 
 # `build_values PROGRAMS < MESSAGES` compiles values.rs against the libraries that cargo's JSON messages name.
 build_values() {
-	local name library dependencies options=()
+	local name library options=()
 	while read -r name library; do
+		# Cargo has a directory for each library.
+		options+=(-L "dependency=${library%/*}")
 		if [[ $name =~ ^coordinatool(_web|_mover_link|_policy_core|_archive_s3)?$ ]]; then
 			options+=(--extern "$name=$library" --cfg "$name")
-			dependencies=${library%/*}
-			dependencies=${dependencies%/deps}/deps
 		fi
-	done < <(jq -r 'select(.reason == "compiler-artifact") | "\(.target.name) \(.filenames[] | select(endswith(".rlib")))"')
-	rustc --edition 2024 -L "$dependencies" "${options[@]}" -o "$1/values" "$root/tests/released/values.rs"
+	done < <(jq -r 'select(.reason == "compiler-artifact") | "\(.target.name) \(.filenames[] | select(test("[.](rlib|so)$")))"')
+	rustc --edition 2024 "${options[@]}" -o "$1/values" "$root/tests/released/values.rs"
 }
 
 build_today() {

@@ -58,7 +58,7 @@ pub use network::FarNetwork;
 pub use peer::Peer;
 pub use postgres::Postgres;
 pub use process::{Process, TEST_VARIABLE, kill_processes_of, processes_of, processes_with, send};
-pub use programs::{Programs, current_test_name, program, repository};
+pub use programs::{Programs, current_test_name, profile_directory, program, repository};
 pub use random::{Random, seed};
 pub use redis::{ASSIGNED, Backup, REQUESTS, Redis};
 pub use redis_group::{RedisCertificates, RedisGroup, RedisGroupSettings, RedisMember, RedisNode};

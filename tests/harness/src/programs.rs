@@ -44,13 +44,11 @@ impl Programs {
     }
 
     pub(crate) fn with(names: &[&str]) -> Self {
-        let own = std::env::current_exe().expect("cannot find the path of this program");
-        let mut directory = own.parent().expect("a program is in a directory");
-        if directory.file_name().is_some_and(|name| name == "deps" || name == "examples") {
-            directory = directory.parent().expect("deps is in the build directory");
-            build_for_cargo_test(directory);
+        let programs = Self { directory: profile_directory() };
+        if own_directory() != programs.directory {
+            build_for_cargo_test(&programs.directory);
         }
-        let programs = Self { directory: directory.to_owned() };
+
         for needed in names {
             let path = programs.directory.join(needed);
             assert!(
@@ -76,6 +74,25 @@ impl Programs {
         }
         link
     }
+}
+
+fn own_directory() -> PathBuf {
+    let mut path = std::env::current_exe().expect("cannot find the path of this program");
+    path.pop();
+    path
+}
+
+/// Returns the directory of the programs that were built with the running one, such as `target/debug`.
+pub fn profile_directory() -> PathBuf {
+    let own = own_directory();
+
+    // Cargo leaves tests and benchmarks in `PROFILE/build/PACKAGE/HASH/out`.
+    let nested = match own.ancestors().nth(3) {
+        Some(build) if own.ends_with("out") && build.ends_with("build") => build,
+        _ if own.ends_with("examples") => &own,
+        _ => return own,
+    };
+    nested.parent().expect("the directory has a name, and thus a parent").to_owned()
 }
 
 /// Builds all programs if `cargo test` has started this test. Cargo builds only those of the test's own package.

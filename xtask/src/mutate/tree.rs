@@ -108,15 +108,16 @@ impl Tree {
 
 /// Copies third-party libraries from an existing build, with their modification times, so that cargo can reuse them.
 fn copy_compiled_dependencies(from: &Path, to: &Path) -> Result {
-    if !from.join("deps").exists() {
-        return Ok(());
+    let Ok(packages) = fs::read_dir(from.join("build")) else { return Ok(()) };
+    let own = workspace::packages()?;
+    let to = to.join("build");
+    fs::create_dir_all(&to)?;
+
+    for package in packages {
+        let package = package?;
+        if own.iter().all(|own| package.file_name() != own.name.as_str()) {
+            command("cp").arg("-a").arg(package.path()).arg(&to).run()?;
+        }
     }
-    let mut libraries = workspace::files_below(&from.join("deps"))?;
-    libraries.retain(|path| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        name.starts_with("lib") && !name.starts_with("libcoordinatool") && !name.ends_with(".o")
-    });
-    fs::create_dir_all(to.join("deps"))?;
-    command("cp").arg("-a").args([from.join(".fingerprint"), from.join("build")]).arg(to).run()?;
-    command("cp").arg("-a").args(libraries).arg(to.join("deps")).run()
+    Ok(())
 }

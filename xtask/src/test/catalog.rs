@@ -10,6 +10,8 @@ use super::selection::Selection;
 use crate::process::{CommandExt, cargo, command};
 use crate::{Result, workspace};
 
+const SHARED_LIBRARIES: [&str; 2] = ["libcoordinatool_client.so", "liblustreapi.so"];
+
 pub struct Test {
     pub program: String,
     /// The name within its program.
@@ -45,11 +47,11 @@ pub fn build(selection: &Selection) -> Result<Vec<Test>> {
         let test_programs = selection.test_programs.iter().map(|program| format!("--test={program}"));
         messages += &build().args(&programs).args(test_programs).read()?;
     }
-    link_shared_libraries()?;
 
     let mut tests = Vec::new();
     for line in messages.lines() {
         let message: Value = serde_json::from_str(line)?;
+        link_shared_library(&message)?;
         if message["profile"]["test"] == true {
             tests.extend(list_tests(&message)?);
         }
@@ -58,22 +60,24 @@ pub fn build(selection: &Selection) -> Result<Vec<Test>> {
     Ok(tests)
 }
 
-/// Puts the shared libraries beside the programs. Cargo builds them as dependencies of the harness, and therefore
-/// leaves them in `deps`. The option `--lib` would copy them, but would also build every other library.
-fn link_shared_libraries() -> Result {
-    for name in ["libcoordinatool_client.so", "liblustreapi.so"] {
-        let link = workspace::target_directory().join("debug").join(name);
-        let library = Path::new("deps").join(name);
-        if fs::read_link(&link).is_ok_and(|target| target == library) {
-            continue;
-        }
+/// Puts the shared library of a message beside the programs. Cargo does not, because it builds the library as a
+/// dependency of the harness. The option `--lib` would copy it, but would also build every other library.
+fn link_shared_library(message: &Value) -> Result {
+    let mut files = message["filenames"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let found = files.find_map(|file| {
+        let name = SHARED_LIBRARIES.iter().find(|name| Path::new(file).ends_with(name))?;
+        Some((name, Path::new(file)))
+    });
+    let Some((name, library)) = found else { return Ok(()) };
 
-        if link.symlink_metadata().is_ok() {
-            fs::remove_file(&link)?;
-        }
-        std::os::unix::fs::symlink(library, link)?;
+    let link = workspace::target_directory().join("debug").join(name);
+    if link.canonicalize().ok() == Some(library.canonicalize()?) {
+        return Ok(());
     }
-    Ok(())
+    if link.symlink_metadata().is_ok() {
+        fs::remove_file(&link)?;
+    }
+    Ok(std::os::unix::fs::symlink(library, link)?)
 }
 
 /// Lists the tests of the program that a `compiler-artifact` message describes.

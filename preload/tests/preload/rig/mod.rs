@@ -41,10 +41,7 @@ fn programs() -> &'static Path {
 }
 
 fn library() -> PathBuf {
-    let deps = std::env::current_exe().unwrap();
-    let library = deps.parent().unwrap().join("libcoordinatool_client.so");
-    assert!(library.exists(), "{} is not built", library.display());
-    library
+    harness::program("libcoordinatool_client.so")
 }
 
 /// A scripted copytool process (`puppet.c`), with its standard streams and the call log of the mock
