@@ -42,7 +42,14 @@ impl Element {
     /// Parses XML that begins in line `first_line` of the input.
     pub(super) fn from_xml(text: &str, first_line: usize) -> Result<Self, InvalidInput> {
         let options = ParsingOptions { nodes_limit: MAX_XML_NODES, ..ParsingOptions::default() };
-        let document = Document::parse_with_options(text, options)?;
+        let document = Document::parse_with_options(text, options).map_err(|error| match error {
+            // roxmltree also reports extreme nesting this way, without a place. Each node takes at least a byte.
+            roxmltree::Error::NodesLimitReached if text.len() < MAX_XML_NODES as usize => {
+                InvalidInput::TooDeep { line: first_line, max_depth: MAX_DEPTH }
+            }
+            error => error.into(),
+        })?;
+
         let line_ends: Vec<usize> = text.match_indices('\n').map(|(offset, _)| offset).collect();
         let line_of = |offset: usize| first_line + line_ends.partition_point(|end| *end < offset);
         Self::from_node(document.root_element(), &line_of, 0)
