@@ -27,9 +27,9 @@ static ERROR_CALLBACK: CallbackSlot = CallbackSlot::new(print_error);
 static INFO_CALLBACK: CallbackSlot = CallbackSlot::new(print_info);
 
 unsafe extern "C" {
-    static stdout: *mut libc::FILE;
-    static stderr: *mut libc::FILE;
-    static program_invocation_short_name: *const c_char;
+    static mut stdout: *mut libc::FILE;
+    static mut stderr: *mut libc::FILE;
+    static mut program_invocation_short_name: *const c_char;
 
     fn vsnprintf(buffer: *mut c_char, size: usize, format: *const c_char, arguments: VaList<'_>) -> c_int;
     fn vfprintf(stream: *mut libc::FILE, format: *const c_char, arguments: VaList<'_>) -> c_int;
@@ -125,7 +125,7 @@ fn message(level: c_int, err: c_int, text: &str) {
 }
 
 unsafe extern "C" fn print_error(level: c_int, err: c_int, format: *const c_char, arguments: VaList<'_>) {
-    let err = (level & NO_ERRNO == 0).then_some(err);
+    let err = if level & NO_ERRNO == 0 { Some(err) } else { None };
     // SAFETY: the stream is libc's, and the caller of a `Callback` guarantees the arguments.
     unsafe { print_line(stderr, &formatted(format, arguments), err) }
 }
