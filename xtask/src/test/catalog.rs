@@ -70,14 +70,16 @@ fn link_shared_library(message: &Value) -> Result {
     });
     let Some((name, library)) = found else { return Ok(()) };
 
-    let link = workspace::target_directory().join("debug").join(name);
+    let programs = workspace::target_directory().join("debug");
+    let link = programs.join(name);
     if link.canonicalize().ok() == Some(library.canonicalize()?) {
         return Ok(());
     }
     if link.symlink_metadata().is_ok() {
         fs::remove_file(&link)?;
     }
-    Ok(std::os::unix::fs::symlink(library, link)?)
+    // A relative link survives a move of the clone.
+    Ok(std::os::unix::fs::symlink(library.strip_prefix(&programs).unwrap_or(library), link)?)
 }
 
 /// Lists the tests of the program that a `compiler-artifact` message describes.
