@@ -541,7 +541,7 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
     })
 }
 
-/// Sets an extended attribute. During a restore, a layout goes through [`restore_layout::set`].
+/// Sets an extended attribute. During a restore, a layout goes through `restore_layout::set`.
 ///
 /// # Safety
 ///
