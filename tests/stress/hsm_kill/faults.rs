@@ -243,3 +243,10 @@ fn wall_clock_jumps_have_no_effect() {
     }
     run.finish(judge);
 }
+
+/// The daemon cannot know that this mover has stopped, so its requests move on only after a confirmation.
+#[test]
+fn a_mover_that_dies_with_the_daemon_and_stays_down_loses_nothing() {
+    let bed = bed("missed-exit");
+    start(&bed, Store::Embedded).finish_after_a_missed_exit(judge);
+}

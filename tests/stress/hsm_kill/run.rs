@@ -95,6 +95,8 @@ pub struct Run<'bed> {
     c_mover: CMover,
     /// The index of each mover that is down, and the number of further kills for which it stays down.
     down: Vec<(usize, u64)>,
+    /// The movers that are down, and whose exit the daemon may have missed. Their requests stall.
+    missed_exits: BTreeSet<usize>,
     tally: Tally,
     kills: usize,
 }
@@ -113,6 +115,12 @@ pub fn round(store: Store, seed: u64, kills: usize) -> Tally {
 
 fn lustre_client(bed: &Testbed, mount: usize) -> harness::Client {
     harness::Client::of(bed.mount(mount)).expect("the mount is an embedded Lustre")
+}
+
+fn is_connected(status: &Value, mover: &str) -> bool {
+    let clients = status["clients"].as_array().into_iter().flatten();
+    let mut of_mover = clients.filter(|client| client["client_id"] == mover);
+    of_mover.any(|client| matches!(client["status"].as_str(), Some("ready" | "waiting")))
 }
 
 impl<'bed> Run<'bed> {
@@ -163,6 +171,7 @@ impl<'bed> Run<'bed> {
             movers,
             c_mover,
             down,
+            missed_exits: BTreeSet::new(),
             tally,
             kills: 0,
         }
@@ -230,12 +239,7 @@ impl<'bed> Run<'bed> {
     fn movers_are_back(&self) -> bool {
         let names = self.movers.iter().map(Mover::id).chain([C_MOVER_ID]).enumerate();
         let mut up = names.filter(|(index, _)| self.down.iter().all(|(down, _)| down != index));
-        let Some(status) = self.bed.status() else { return false };
-        let clients = status["clients"].as_array().map_or(&[][..], Vec::as_slice);
-        up.all(|(_, name)| {
-            let mut of_name = clients.iter().filter(|client| client["client_id"] == name);
-            of_name.any(|client| matches!(client["status"].as_str(), Some("ready" | "waiting")))
-        })
+        self.bed.status().is_some_and(|status| up.all(|(_, name)| is_connected(&status, name)))
     }
 
     fn choose(&mut self) -> Victims {
@@ -298,6 +302,7 @@ impl<'bed> Run<'bed> {
     }
 
     fn revive(&mut self, mover: usize) {
+        self.missed_exits.remove(&mover);
         match self.movers.get_mut(mover) {
             Some(mover) => mover.start_again(),
             None => self.c_mover.start_again(),
@@ -334,6 +339,8 @@ impl<'bed> Run<'bed> {
             Some(None) => self.c_mover.freeze(),
             None => {}
         }
+        self.note_missed_exits(victims);
+
         let acknowledged = self.operator.acknowledged();
         let ledger = self.bed.lustre().ledger();
         self.marks.read();
@@ -382,6 +389,29 @@ impl<'bed> Run<'bed> {
         unended
     }
 
+    /// The daemon sees an exit only on an open connection, and can be killed before it has stored that.
+    fn note_missed_exits(&mut self, victims: Victims) {
+        if victims.daemon {
+            self.missed_exits.extend(self.down.iter().map(|(mover, _)| *mover).chain(victims.mover));
+        } else if let Some(index) = victims.mover
+            && let Some(mover) = self.movers.get(index)
+            && !self.bed.status().is_some_and(|status| is_connected(&status, mover.id()))
+        {
+            self.missed_exits.insert(index);
+        }
+    }
+
+    /// Follows the alert about stalled requests, as an administrator would. An exit that the daemon has seen must
+    /// need no confirmation, and neither does that of the mock C mover.
+    fn confirm_missed_exits(&self) {
+        for mover in self.missed_exits.iter().filter_map(|index| self.movers.get(*index)) {
+            if self.bed.alerts("mover_unresponsive").iter().any(|alert| alert["subject"] == mover.id()) {
+                let output = self.bed.client(&["mover", "unquarantine", mover.id()], "");
+                assert!(output.status.success(), "{output:?}");
+            }
+        }
+    }
+
     /// Checks that the restarted daemon has the requests that its predecessor acknowledged.
     fn check_recovered(&mut self, before: &BTreeSet<Key>) {
         let bed = self.bed;
@@ -409,6 +439,25 @@ impl<'bed> Run<'bed> {
     pub fn finish(mut self, judge: Judge) -> Tally {
         // One mover may stay down, so that its requests must be dispatched to others.
         let last = self.random.chance(30).then(|| self.down.pop()).flatten();
+        self.finish_without(last.map(|(mover, _)| mover), judge)
+    }
+
+    /// Kills the daemon together with a mover that is archiving, and finishes without that mover.
+    pub fn finish_after_a_missed_exit(mut self, judge: Judge) -> Tally {
+        let mover = 0;
+        self.run_until("the mover runs an archive request", |run| {
+            run.marks.read();
+            let id = run.movers[mover].id();
+            run.marks.running().any(|(of, (_, _, action))| of == id && action == "ARCHIVE")
+        });
+
+        let before = self.kill(Victims { daemon: true, mover: Some(mover), redis: false });
+        self.start_daemon();
+        self.check_recovered(&before);
+        self.finish_without(Some(mover), judge)
+    }
+
+    fn finish_without(mut self, last: Option<usize>, judge: Judge) -> Tally {
         for (mover, _) in std::mem::take(&mut self.down) {
             self.revive(mover);
         }
@@ -420,6 +469,7 @@ impl<'bed> Run<'bed> {
             if self.users.are_finished() && ledger.iter().all(Entry::has_ended) {
                 break;
             }
+            self.confirm_missed_exits();
             if Instant::now() > deadline {
                 let text = format!(
                     "these files are still waiting: {}\n{}",
@@ -430,11 +480,16 @@ impl<'bed> Run<'bed> {
             }
             std::thread::sleep(LEDGER_INTERVAL);
         }
+        // The MDT may have completed a request that the daemon still keeps for the mover.
+        self.bed.wait("the daemon has no requests", || {
+            self.confirm_missed_exits();
+            known_requests(self.bed).is_empty()
+        });
         self.daemon.wait_known(0);
         if let Some(redis) = &self.redis {
             self.bed.wait("redis is empty", || redis.requests().is_empty() && redis.assigned().is_empty());
         }
-        if let Some((mover, _)) = last {
+        if let Some(mover) = last {
             self.revive(mover);
         }
         self.marks.read();
