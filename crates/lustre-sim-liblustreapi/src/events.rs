@@ -179,10 +179,6 @@ pub(crate) fn errno_text(error: c_int) -> String {
 
 /// Writes a log message as an event.
 pub(crate) fn log(level: c_int, err: c_int, text: &str) {
-    if fifo_fd().is_none() {
-        return;
-    }
-
     const LEVELS: [&str; 7] = ["OFF", "FATAL", "ERROR", "WARN", "NORMAL", "INFO", "DEBUG"];
     let name = usize::try_from(level & 7).ok().and_then(|i| LEVELS.get(i)).copied().unwrap_or("UNKNOWN");
     let mut members = vec![
