@@ -16,7 +16,7 @@ use crate::engine::parts::fencing::{
 };
 
 /// How often the manager tries to power a fenced host on, if the host stays off.
-const MAX_POWER_ON_ATTEMPTS: u32 = 3;
+const MAX_POWER_ON_ATTEMPTS: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SiteShutdown {
@@ -62,14 +62,33 @@ impl Engine {
     }
 
     /// Schedules the power-on of a host that a previous manager process fenced automatically and had not yet
-    /// powered on.
+    /// powered on. The failed power-ons of that process count towards the limit.
     pub(super) fn recover_power_on(&mut self, host: &HostId) {
-        if self.config.settings.power_on_after_fence
-            && is_off_after_automatic_fencing(self.state.fence_attempts(host))
-            && self.hosts.contains_key(host)
-        {
-            self.fencing.schedule_power_on(host.clone());
+        if !self.config.settings.power_on_after_fence || !self.hosts.contains_key(host) {
+            return;
         }
+
+        let attempts = self.state.fence_attempts(host);
+        let failures = attempts.iter().rev().take_while(|attempt| is_failed_power_on(attempt)).count();
+        if !is_off_after_automatic_fencing(&attempts[..attempts.len() - failures]) {
+            return;
+        }
+
+        // A host can boot although its device has reported a failure. An operator may have shut it down since.
+        if failures >= MAX_POWER_ON_ATTEMPTS || (failures > 0 && !self.is_absent_since_power_change(host)) {
+            return;
+        }
+
+        self.fencing.recover_failed_power_ons(host, failures);
+        self.fencing.schedule_power_on(host.clone());
+    }
+
+    /// Returns whether the history shows that a host has not connected since its last power change.
+    fn is_absent_since_power_change(&self, host: &HostId) -> bool {
+        let newest_first = self.state.events.iter().rev().filter(|event| event.object == host.as_str());
+        newest_first
+            .take_while(|event| event.kind() != EventKind::Connected)
+            .any(|event| matches!(event.kind(), EventKind::PowerOn | EventKind::Fence))
     }
 
     /// Powers on each automatically fenced host, as soon as no group needs it to stay off.
@@ -142,6 +161,10 @@ impl Engine {
             && self.view().is_fenced(id)
             && self.view().objection_to_devices(id).is_none()
     }
+}
+
+fn is_failed_power_on(attempt: &FenceAttempt) -> bool {
+    attempt.is(FenceAction::On) && !attempt.is_open() && !attempt.has_succeeded()
 }
 
 /// Returns true if two conditions hold since the host's last power-on: an automatic fencing was attempted,

@@ -111,6 +111,46 @@ fn a_failed_power_on_is_repeated() {
 }
 
 #[test]
+fn a_restarted_manager_makes_the_remaining_attempts_to_power_a_host_on() {
+    for failures_before_restart in 1..=3 {
+        let mut config = pair();
+        config.settings.power_on_after_fence = true;
+        let mut harness = Harness::at_home(config);
+        harness.hold.insert(DeviceAction::On);
+        harness.crash("h1");
+
+        for attempt in 1..=3 {
+            harness.until("the power-on", |harness| !harness.held.is_empty());
+            harness.answer(DeviceAnswer::TimedOut);
+            if attempt == failures_before_restart {
+                harness.restart(harness.stored.clone(), LostState::No);
+            }
+        }
+        harness.run(30 * MINUTE);
+        assert!(harness.held.is_empty(), "a fourth attempt after {failures_before_restart} failures");
+    }
+}
+
+#[test]
+fn a_restarted_manager_leaves_a_host_off_that_has_booted_despite_a_failed_power_on() {
+    let mut config = pair();
+    config.settings.power_on_after_fence = true;
+    let mut harness = Harness::at_home(config);
+    harness.hold.insert(DeviceAction::On);
+    harness.crash("h1");
+    harness.until("the power-on", |harness| !harness.held.is_empty());
+    harness.boot("h1");
+    harness.answer(DeviceAnswer::TimedOut);
+    harness.run(10 * MINUTE);
+
+    // An operator stops the manager, and then the host.
+    harness.crash("h1");
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.run(30 * MINUTE);
+    assert!(harness.held.is_empty(), "{:?}", harness.calls);
+}
+
+#[test]
 fn a_failing_probe_on_the_standby_has_an_alert_and_does_not_block_the_failover() {
     for (stop_code, phase) in [(0, Phase::Running), (1, Phase::Frozen)] {
         let mut harness = Harness::at_home(pair());

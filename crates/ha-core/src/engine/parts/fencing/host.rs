@@ -29,7 +29,7 @@ pub(crate) struct HostFencing {
     /// Present if the last fencing may be repeated although it has used up `fence_attempts`.
     pub unfinished_fencing: Option<UnfinishedFencing>,
     /// How many automatic power-ons have failed since the last fencing began.
-    pub failed_power_ons: u32,
+    pub failed_power_ons: usize,
     /// The boot for which the host was unfenced.
     pub unfenced: Option<BootId>,
     /// The error of a failed unfencing, and the time of the next attempt.
@@ -190,6 +190,10 @@ impl Fencing {
 
     pub(crate) fn automatic_power_on_failed(&mut self, id: &HostId) {
         self.host_mut(id).failed_power_ons += 1;
+    }
+
+    pub(crate) fn recover_failed_power_ons(&mut self, id: &HostId, count: usize) {
+        self.host_mut(id).failed_power_ons = count;
     }
 
     /// The host was fenced, so it must be unfenced before it runs resources again.
