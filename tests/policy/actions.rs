@@ -88,6 +88,32 @@ fn the_copy_of_a_deleted_file_is_removed_after_the_grace_period() {
 }
 
 #[test]
+fn copies_are_removed_from_the_right_archive_if_the_engine_has_never_read_their_files() {
+    let bed = Testbed::start("policy-remove-unread");
+    let destination = format!("destination 1 {}", bed.directory().join("archive").display());
+    let _daemon = Daemon::start(&bed, &Settings::new().line(destination));
+    let ours = MoverSettings::new(&bed, "mover", 1).native().archives(&[1]).start(&bed);
+    let other = MoverSettings::new(&bed, "other", 2).archives(&[2]).own_archive(&bed).start(&bed);
+    let policy = format!("{}\n  - {{name: tape, action: archive, archive_id: 2}}", remove_after("1s"));
+    let mut engine = Engine::start(&bed, &policy);
+    engine.enable("expire");
+    engine.stop();
+
+    // Only the destination shows where the first copies are, and only the rule where the others are.
+    let files = FileSet::create(&bed, 0..16);
+    files.part(0..8).archive(&Request::archive(1));
+    files.part(8..16).archive(&Request::archive(2));
+    files.wait_archived();
+    let copies: Vec<_> = files.part(0..8).fids().iter().map(|fid| copy_path(ours.archive(), fid)).collect();
+    assert!(copies.iter().all(|copy| copy.exists()) && other.copies() == 8);
+    files.paths().iter().for_each(|path| fs::remove_file(path).unwrap());
+
+    engine.spawn();
+    bed.wait("all removals are done", || engine.rule("expire")["total_done"]["files"] == 16);
+    assert_eq!((copies.iter().filter(|copy| copy.exists()).count(), other.copies()), (0, 0));
+}
+
+#[test]
 fn a_file_that_is_moved_to_an_excluded_place_during_its_release_is_restored() {
     let bed = Testbed::start("policy-late-move");
     let _hsm = start_hsm(&bed);

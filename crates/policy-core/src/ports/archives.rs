@@ -18,6 +18,9 @@ pub trait Archives {
         None
     }
 
+    /// Returns false if another copytool serves the archive.
+    fn has_destination(&self, archive: ArchiveId) -> bool;
+
     /// Searches for the copy of a deleted file in `archive`, or in all archives if that is unspecified.
     /// `file` is the last state of the file. If the search fails because a copy does not fit its own record
     /// or because the copies differ, the file's reference xattr selects the copy.

@@ -16,11 +16,11 @@ use super::selection::{Candidate, fids_of};
 use super::submitted::{RequestOutcome, SubmittedRequest};
 use super::{Context, recheck};
 use crate::decision::Reason;
-use crate::deleted::CopyState;
+use crate::deleted::{CopyState, Deleted};
 use crate::file::{ArchiveId, Attributes, Details};
 use crate::hints::{self, Hints};
 use crate::policy::{Action, Scope};
-use crate::ports::{Load, Lookup, Request, RequestKind, Result};
+use crate::ports::{Load, Lookup, Request, RequestKind, Result, StoredCopy};
 use crate::{Fid, undelete};
 
 /// The number of requests that one step submits to one MDT.
@@ -282,7 +282,7 @@ fn prepare_remove_requests(
     let mut requests = Vec::new();
     let mut failures_in_a_row = BTreeMap::new();
     for (candidate, file) in recheck::mark_copies_for_removal(context, batch, results)? {
-        let archive = file.attributes.hsm.archive;
+        let mut archive = file.attributes.hsm.archive;
 
         // A recovered file may have no copy except the old one that its origin xattr names. A remove request
         // would then fail, because the mover cannot read the xattrs of a deleted file. The search gets empty
@@ -299,6 +299,9 @@ fn prepare_remove_requests(
                     record_result(context, &candidate, RequestOutcome::Succeeded, results)?;
                     continue;
                 }
+                Ok(copy) if archive == ArchiveId::UNSPECIFIED => {
+                    archive = archive_of_copy(context, &file, copy)
+                }
                 // If the engine cannot read this archive, the movers may be able to, so the request is still sent.
                 Ok(_) | Err(_) => {}
             }
@@ -310,6 +313,19 @@ fn prepare_remove_requests(
         ));
     }
     Ok(requests)
+}
+
+/// Chooses the archive for a file that was deleted before the indexer could read its archive id. `found` is the result
+/// of a search in all destinations.
+///
+/// A remove request without an id can go to a mover of another archive, which finds no copy and reports success.
+fn archive_of_copy(context: &Context<'_>, file: &Deleted, found: Option<StoredCopy>) -> ArchiveId {
+    match (found, context.decider.archive_by_rules(file)) {
+        (Some(copy), _) => copy.archive,
+        // The search cannot see the copies of another copytool.
+        (None, Some(archive)) if !context.ports.archives.has_destination(archive) => archive,
+        (None, _) => ArchiveId::UNSPECIFIED,
+    }
 }
 
 fn record_result(

@@ -237,6 +237,10 @@ impl Archives for Destinations {
         if would_read && size >= MIN_READ_BACK_BYTES { Some(read_back::HINT) } else { None }
     }
 
+    fn has_destination(&self, archive: ArchiveId) -> bool {
+        self.archives.contains_key(&archive)
+    }
+
     fn find(&self, fid: Fid, archive: ArchiveId, file: &Attributes) -> Result<Option<StoredCopy>> {
         Ok(self.newest_copy(fid, archive, file)?.map(|(archive, copy)| stored_copy(archive, &copy)))
     }

@@ -106,6 +106,10 @@ impl Archives for Thread<'_> {
         files.iter().map(check).collect()
     }
 
+    fn has_destination(&self, _: ArchiveId) -> bool {
+        true
+    }
+
     fn find(&self, fid: Fid, archive: ArchiveId, _file: &Attributes) -> Result<Option<StoredCopy>> {
         self.call("find", Error::Archive, |site, _| {
             let copy = site.copies.get(&fid).map(|copy| copy.stored);

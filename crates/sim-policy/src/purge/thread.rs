@@ -154,6 +154,10 @@ impl Archives for Thread<'_> {
         vec![self.unexpected("check")]
     }
 
+    fn has_destination(&self, _: ArchiveId) -> bool {
+        true
+    }
+
     fn find(&self, _: Fid, _: ArchiveId, _: &Attributes) -> Result<Option<StoredCopy>> {
         self.unexpected("find")
     }
