@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
 
 use coordinatool_mover_link::guards::MIN_COOKIE_REUSE_TIME;
 use harness::native_mover::{archive, native};
@@ -188,6 +189,51 @@ fn the_library_repeats_a_restore_whose_volatile_file_was_replayed() {
 #[test]
 fn the_mover_repeats_a_restore_whose_volatile_file_was_replayed() {
     restore_is_repeated_after_a_replay("replayed-mover", |bed| native(bed, "mover"));
+}
+
+/// Writes the mtime of the first synced volatile file to the file `$FAULT`. That mtime survives a power cut.
+const SYNCED_MTIME: &str = r#"
+    int fsync(int fd)
+    {
+        static int syncs;
+        struct stat status;
+        char link[32], path[4096] = "";
+        sprintf(link, "/proc/self/fd/%d", fd);
+        if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, ":VOLATILE") && !syncs++
+            && !fstat(fd, &status)) {
+            int record = creat(getenv("FAULT"), 0600);
+            dprintf(record, "%ld", (long)status.st_mtime);
+            close(record);
+        }
+        return syscall(SYS_fsync, fd);
+    }
+    "#;
+
+fn restore_syncs_the_old_mtime(name: &str, mover: impl Fn(&Testbed) -> MoverSettings) {
+    let mut bed = Testbed::start(name);
+    let Fault(synced_mtime) = Fault::preload(&mut bed, SYNCED_MTIME);
+    let _daemon = Daemon::start(&bed, &Settings::new());
+    let _mover = mover(&bed).start(&bed);
+
+    let file = FileSet::create(&bed, 0..1);
+    let mtime = UNIX_EPOCH + Duration::from_secs(1_600_000_000);
+    fs::File::open(file.path(0)).unwrap().set_modified(mtime).unwrap();
+    archive(&file);
+    file.release();
+
+    file.restore(&Request::default());
+    file.wait_restored();
+    assert_eq!(fs::read_to_string(synced_mtime).unwrap(), "1600000000");
+}
+
+#[test]
+fn the_library_syncs_a_restored_file_with_its_old_mtime() {
+    restore_syncs_the_old_mtime("synced-mtime-library", |bed| MoverSettings::new(bed, "mover", 1));
+}
+
+#[test]
+fn the_mover_syncs_a_restored_file_with_its_old_mtime() {
+    restore_syncs_the_old_mtime("synced-mtime-mover", |bed| native(bed, "mover"));
 }
 
 /// Sets the layout in the file `$FAULT` on each volatile file, as `lhsmtool_posix` does with its stored one.
