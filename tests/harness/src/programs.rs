@@ -99,15 +99,23 @@ pub fn profile_directory() -> PathBuf {
 fn build_for_cargo_test(directory: &Path) {
     static BUILD: Once = Once::new();
 
-    // `tests/run.sh` has built them already. An optimized benchmark builds the few that it needs.
+    // `tests/run.sh` has built them already.
     let Some(cargo) = std::env::var_os("CARGO") else { return };
-    if std::env::var_os("COORDINATOOL_TEST_BUILT").is_some() || !directory.ends_with("debug") {
+    if std::env::var_os("COORDINATOOL_TEST_BUILT").is_some() {
         return;
     }
 
+    // An optimized benchmark builds the few that it needs. `cargo bench` passes this argument.
+    let is_benchmark = std::env::args_os().any(|argument| argument == "--bench");
+    let profile = match directory.file_name().and_then(|name| name.to_str()) {
+        Some("debug") => "dev",
+        Some("release") if !is_benchmark => "release",
+        _ => return,
+    };
+
     BUILD.call_once(|| {
         let mut build = Command::new(cargo);
-        build.args(["build", "--workspace", "--lib", "--bins", "--target-dir"]);
+        build.args(["build", "--workspace", "--lib", "--bins", "--profile", profile, "--target-dir"]);
         build.arg(directory.with_file_name("")).current_dir(repository());
 
         // These variables describe the test's package. Some build scripts watch them, and would run again.
