@@ -192,7 +192,17 @@ fn the_mover_repeats_a_restore_whose_volatile_file_was_replayed() {
 }
 
 /// Writes the mtime of the first synced volatile file to the file `$FAULT`. That mtime survives a power cut.
+///
+/// The embedded Lustre has no sysfs, where the library reads the client's version before it sets an mtime.
 const SYNCED_MTIME: &str = r#"
+    #include <sys/mman.h>
+    int open64(const char *path, int flags, ...)
+    {
+        if (strcmp(path, "/sys/fs/lustre/version"))
+            return syscall(SYS_openat, AT_FDCWD, path, flags, 0600);
+        int version = memfd_create("version", MFD_CLOEXEC);
+        return pwrite(version, "2.15.8\n", 7, 0) == 7 ? version : -1;
+    }
     int fsync(int fd)
     {
         static int syncs;
