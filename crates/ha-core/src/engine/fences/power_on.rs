@@ -75,7 +75,7 @@ impl Engine {
         }
 
         // A host can boot although its device has reported a failure. An operator may have shut it down since.
-        if failures >= MAX_POWER_ON_ATTEMPTS || (failures > 0 && !self.is_absent_since_power_change(host)) {
+        if failures >= MAX_POWER_ON_ATTEMPTS || (failures > 0 && !self.is_absent_since_fencing(host)) {
             return;
         }
 
@@ -83,12 +83,12 @@ impl Engine {
         self.fencing.schedule_power_on(host.clone());
     }
 
-    /// Returns whether the history shows that a host has not connected since its last power change.
-    fn is_absent_since_power_change(&self, host: &HostId) -> bool {
+    /// Returns whether the history shows that a host has not connected since it was last fenced.
+    fn is_absent_since_fencing(&self, host: &HostId) -> bool {
         let newest_first = self.state.events.iter().rev().filter(|event| event.object == host.as_str());
         newest_first
             .take_while(|event| event.kind() != EventKind::Connected)
-            .any(|event| matches!(event.kind(), EventKind::PowerOn | EventKind::Fence))
+            .any(|event| event.kind() == EventKind::Fence)
     }
 
     /// Powers on each automatically fenced host, as soon as no group needs it to stay off.

@@ -133,21 +133,28 @@ fn a_restarted_manager_makes_the_remaining_attempts_to_power_a_host_on() {
 
 #[test]
 fn a_restarted_manager_leaves_a_host_off_that_has_booted_despite_a_failed_power_on() {
-    let mut config = pair();
-    config.settings.power_on_after_fence = true;
-    let mut harness = Harness::at_home(config);
-    harness.hold.insert(DeviceAction::On);
-    harness.crash("h1");
-    harness.until("the power-on", |harness| !harness.held.is_empty());
-    harness.boot("h1");
-    harness.answer(DeviceAnswer::TimedOut);
-    harness.run(10 * MINUTE);
+    // The host connects after or before the failure is reported.
+    for delay in [Duration::ZERO, Duration::from_secs(15)] {
+        let mut config = pair();
+        config.settings.power_on_after_fence = true;
+        let mut harness = Harness::at_home(config);
+        harness.hold.insert(DeviceAction::On);
+        harness.crash("h1");
+        harness.until("the power-on", |harness| !harness.held.is_empty());
+        harness.boot("h1");
+        harness.run(delay);
+        harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+        harness.answer(DeviceAnswer::TimedOut);
+        harness.run(10 * MINUTE);
+        harness.device_answers.clear();
+        assert!(harness.stored.fences["h1"].last().is_some_and(|power_on| !power_on.has_succeeded()));
 
-    // An operator stops the manager, and then the host.
-    harness.crash("h1");
-    harness.restart(harness.stored.clone(), LostState::No);
-    harness.run(30 * MINUTE);
-    assert!(harness.held.is_empty(), "{:?}", harness.calls);
+        // An operator stops the manager, and then the host.
+        harness.crash("h1");
+        harness.restart(harness.stored.clone(), LostState::No);
+        harness.run(30 * MINUTE);
+        assert!(harness.held.is_empty(), "{delay:?}: {:?}", harness.calls);
+    }
 }
 
 #[test]
