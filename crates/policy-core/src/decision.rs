@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::condition::{FileView, Truth};
 use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
-use crate::file::{ArchiveId, Attributes, Details, Entry, FileType};
+use crate::file::{Attributes, Details, Entry, FileType};
 use crate::paths::{self, Paths};
 use crate::policy::{Action, MdtSetting, Policy, Rule};
 use crate::ports::{Index, Result};
@@ -163,21 +163,6 @@ impl Decider<'_> {
         // The extra second makes up for the rounding of both uptimes.
         let remaining = file.uptime.plus(grace).plus(Duration::from_secs(1)).since(changes_applied_until);
         self.delayed(verdict, self.now.plus(remaining))
-    }
-
-    /// Returns the archive to which the rules would have sent a deleted file. A rule that certainly selects
-    /// the file goes before one whose conditions depend on attributes that the record lacks.
-    pub(crate) fn archive_by_rules(&self, file: &Deleted) -> Option<ArchiveId> {
-        let view = FileView::deleted(file);
-        let first_with = |verdict| {
-            self.policy.rules.iter().find_map(|rule| match rule.action {
-                Action::Archive { archive, .. } if (Decider { rule, ..*self }).selects(&view) == verdict => {
-                    Some(archive)
-                }
-                _ => None,
-            })
-        };
-        first_with(Verdict::Eligible).or_else(|| first_with(Verdict::Unknown))
     }
 
     /// Applies only the conditions of the policy, and ignores the file's HSM state and the waiting times.

@@ -180,33 +180,6 @@ fn an_unproven_deletion_counts_only_if_the_policy_rules_out_a_move_to_another_md
 }
 
 #[test]
-fn the_rules_give_the_archive_of_a_deleted_file() {
-    let policy = parse(
-        r#"
-mount: /mnt/lustre
-changelog_user: cl1
-rules:
-  - {name: large, action: archive, when: path under "a" and size > 1GiB, archive_id: 1}
-  - {name: a, action: archive, when: path under "a", archive_id: 2}
-  - {name: b, action: archive, when: path under "b", archive_id: 3}
-  - {name: expire, action: remove, grace: 10s}
-"#,
-    );
-    for (path, accuracy, size, expected) in [
-        ("a/f", Accuracy::Current, 2 << 30, Some(1)),
-        ("a/f", Accuracy::Current, 1, Some(2)),
-        ("a/f", Accuracy::NeverRead, 0, Some(1)),
-        ("b/f", Accuracy::NeverRead, 0, Some(3)),
-        ("c/f", Accuracy::Current, 1, None),
-    ] {
-        let attributes = Attributes { size, ..old_file(0) };
-        let file = Deleted { path: Some(path.into()), attributes, accuracy, ..Deleted::default() };
-        let archive = decider(&policy, "expire").archive_by_rules(&file);
-        assert_eq!(archive, expected.map(ArchiveId), "{path} {accuracy:?} {size}");
-    }
-}
-
-#[test]
 fn a_rule_returns_to_dry_run_if_it_could_take_other_files() {
     let cases = [
         ("cold", "> 1h", ">  60min", Mode::Active),

@@ -18,7 +18,7 @@ pub trait Archives {
         None
     }
 
-    /// Returns false if another copytool serves the archive.
+    /// Returns whether [`Self::find`] can search the archive. Another copytool's archive has no destination.
     fn has_destination(&self, archive: ArchiveId) -> bool;
 
     /// Searches for the copy of a deleted file in `archive`, or in all archives if that is unspecified.

@@ -16,7 +16,7 @@ use super::selection::{Candidate, fids_of};
 use super::submitted::{RequestOutcome, SubmittedRequest};
 use super::{Context, recheck};
 use crate::decision::Reason;
-use crate::deleted::{CopyState, Deleted};
+use crate::deleted::CopyState;
 use crate::file::{ArchiveId, Attributes, Details};
 use crate::hints::{self, Hints};
 use crate::policy::{Action, Scope};
@@ -299,9 +299,7 @@ fn prepare_remove_requests(
                     record_result(context, &candidate, RequestOutcome::Succeeded, results)?;
                     continue;
                 }
-                Ok(copy) if archive == ArchiveId::UNSPECIFIED => {
-                    archive = archive_of_copy(context, &file, copy)
-                }
+                Ok(copy) if archive == ArchiveId::UNSPECIFIED => archive = archive_of_copy(context, copy),
                 // If the engine cannot read this archive, the movers may be able to, so the request is still sent.
                 Ok(_) | Err(_) => {}
             }
@@ -319,12 +317,25 @@ fn prepare_remove_requests(
 /// of a search in all destinations.
 ///
 /// A remove request without an id can go to a mover of another archive, which finds no copy and reports success.
-fn archive_of_copy(context: &Context<'_>, file: &Deleted, found: Option<StoredCopy>) -> ArchiveId {
-    match (found, context.decider.archive_by_rules(file)) {
-        (Some(copy), _) => copy.archive,
-        // The search cannot see the copies of another copytool.
-        (None, Some(archive)) if !context.ports.archives.has_destination(archive) => archive,
-        (None, _) => ArchiveId::UNSPECIFIED,
+fn archive_of_copy(context: &Context<'_>, found: Option<StoredCopy>) -> ArchiveId {
+    if let Some(copy) = found {
+        return copy.archive;
+    }
+
+    // The search cannot see the archives without a destination. The rules' conditions must not choose among several of
+    // them, because the record's attributes are outdated too.
+    let archives = context.decider.policy.rules.iter().filter_map(|rule| match rule.action {
+        Action::Archive { archive, .. } => Some(archive),
+        _ => None,
+    });
+    only_archive(archives.filter(|archive| !context.ports.archives.has_destination(*archive)))
+}
+
+/// Returns the archive on which all `archives` agree, or else no archive.
+fn only_archive(mut archives: impl Iterator<Item = ArchiveId>) -> ArchiveId {
+    match archives.next() {
+        Some(first) if archives.all(|other| other == first) => first,
+        _ => ArchiveId::UNSPECIFIED,
     }
 }
 
@@ -388,6 +399,18 @@ fn result_from_file(context: &Context<'_>, fid: Fid) -> Option<RequestOutcome> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_remove_request_names_an_archive_only_if_no_other_is_possible() {
+        let cases: [(&[u32], u32); 5] = [(&[], 0), (&[2], 2), (&[2, 2], 2), (&[2, 3], 0), (&[2, 0], 0)];
+        for (possible, expected) in cases {
+            assert_eq!(
+                only_archive(possible.iter().copied().map(ArchiveId)),
+                ArchiveId(expected),
+                "{possible:?}"
+            );
+        }
+    }
 
     #[test]
     fn a_total_limit_goes_to_the_mdts_with_the_fewest_requests() {
