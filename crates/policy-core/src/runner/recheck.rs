@@ -14,7 +14,7 @@ use crate::deleted::{CopyState, Deleted};
 use crate::documents::{self, IndexerState};
 use crate::file::Details;
 use crate::policy::Rule;
-use crate::ports::{Lookup, Result};
+use crate::ports::{Change, Lookup, Queue, Result, Transaction};
 
 /// An MDT stores a new atime only if it is this much later (`mdd.*.atime_diff`).
 const ATIME_PRECISION: Duration = Duration::from_secs(60);
@@ -115,6 +115,11 @@ pub(super) fn mark_copies_for_removal(
             }
             // The file exists, so its record as a deleted file is wrong.
             Ok(Lookup::Found(_) | Lookup::Internal) => {
+                // If the MDT has lost a deletion that no reader had seen, no gap starts a scan that would find the file.
+                let mut read_again = Transaction::default();
+                read_again.enqueue(Queue::Changes, &[Change::ReadAgain(file.fid)]);
+                ports.index.commit(&read_again)?;
+
                 ports.index.drop_record_if_copy_state_is(file.fid, file.copy)?;
                 results.skip(candidate, Reason::NotDeleted);
             }

@@ -150,6 +150,21 @@ fn the_grace_period_starts_again_after_a_deletion_that_the_mdt_has_lost() {
 }
 
 #[test]
+fn a_file_that_returns_without_a_changelog_gap_is_indexed_again() {
+    let (world, fid) = World::with_archived_file();
+    world.delete(fid);
+    world.work_for(60, is_no_rule);
+
+    let inode = world.site().deleted_files.remove(&fid).unwrap();
+    world.site().namespace.inodes.insert(fid, inode);
+    world.site().ledger.revived.insert(fid);
+    world.work_for(2 * GRACE_SECONDS, is_any);
+
+    let site = world.site();
+    assert!(site.database.rows.contains_key(&fid) && site.copies.contains_key(&fid));
+}
+
+#[test]
 fn undelete_leaves_the_copy_to_a_file_that_has_moved_after_a_lost_deletion() {
     let (world, fid) = World::with_archived_file();
     world.delete_and_revive(fid);
