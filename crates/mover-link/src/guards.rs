@@ -57,6 +57,8 @@ pub enum GuardError {
     Released,
     #[error("another request has restored the file, and users may have changed it since")]
     AlreadyRestored,
+    #[error("another request has archived the file, and it has been released since")]
+    AlreadyArchived,
     #[error(
         "the request is for archive {requested}, but the file's archive id is {current}; make a new request"
     )]
@@ -71,6 +73,7 @@ impl GuardError {
             Self::Released => libc::EBUSY,
             // The daemon does not list a cancelled request as failed.
             Self::AlreadyRestored => libc::ECANCELED,
+            Self::AlreadyArchived => libc::EALREADY,
             Self::OtherArchive { .. } => libc::EXDEV,
             Self::Lustre { source, .. } => source.raw_os_error().unwrap_or(libc::EIO),
         }
@@ -118,10 +121,28 @@ pub fn check_archive_id(state: FileHsmState, requested: u32) -> Result<(), Guard
 
 /// Like [`check_archive_id`], but reads the state. Call it before reporting the success of an ARCHIVE.
 pub fn confirm_archive_id(file: &impl HsmFile, requested: u32) -> Result<(), GuardError> {
+    // A deleted file is never restored.
+    read_state(file)?.map_or(Ok(()), |state| check_archive_id(state, requested))
+}
+
+/// Like [`confirm_archive_id`], and also fails if the file is released. This is for `coordinatool-mover`, whose request
+/// another mover can overtake, and which never replaces that mover's later copy.
+///
+/// The release has changed the data version, so the client would report the success as EBUSY (`ll_ioc_copy_end`). Since
+/// LU-19829, the MDT then marks the file dirty (`hsm_cdt_request_completed`), and refuses to restore it.
+pub fn confirm_archive(file: &impl HsmFile, requested: u32) -> Result<(), GuardError> {
+    let Some(state) = read_state(file)? else { return Ok(()) };
+    if state.flags & HS_RELEASED != 0 {
+        return Err(GuardError::AlreadyArchived);
+    }
+    check_archive_id(state, requested)
+}
+
+/// Returns `None` if the file is deleted.
+fn read_state(file: &impl HsmFile) -> Result<Option<FileHsmState>, GuardError> {
     match file.state() {
-        Ok(state) => check_archive_id(state, requested),
-        // A deleted file is never restored.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Ok(state) => Ok(Some(state)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(failed("read the HSM state")(error)),
     }
 }
@@ -327,6 +348,19 @@ mod tests {
             let file = file(flags, LoggedRequest::Other);
             assert_eq!(current_release(&file, 1).is_ok(), may_begin, "{flags:#x}");
             assert_eq!(confirm_release(&file, Release(version_at_begin)).is_ok(), may_succeed, "{flags:#x}");
+        }
+    }
+
+    #[test]
+    fn an_archive_succeeds_only_for_a_file_with_data_and_the_same_archive() {
+        for (flags, requested, errno) in [
+            (0, 1, None),
+            (HS_ARCHIVED, 1, None),
+            (HS_ARCHIVED, 2, Some(libc::EXDEV)),
+            (RELEASED, 1, Some(libc::EALREADY)),
+        ] {
+            let result = confirm_archive(&file(flags, LoggedRequest::Archive), requested);
+            assert_eq!(result.err().map(|error| error.errno()), errno, "{flags:#x} {requested}");
         }
     }
 

@@ -27,9 +27,10 @@ impl<P: MoverProcess> Worker<'_, P> {
         let data_version = self.store(archive, &file, data_version, was_archived)?;
         self.check_may_report_success()?;
 
-        // To a quick request, a change of the archive id is the same as one just after its end. This saves an RPC.
+        // No request overtakes a quick one. To that, a change of the archive id is the same as one just after its end.
+        // This saves an RPC.
         if self.may_have_lost_cookie() {
-            guards::confirm_archive_id(&file, self.item.archive_id).map_err(|error| request_error(&error))?;
+            guards::confirm_archive(&file, self.item.archive_id).map_err(|error| request_error(&error))?;
         }
         let confirmed = self.confirm_cookie(&file);
 

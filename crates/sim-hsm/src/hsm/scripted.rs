@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use coordinatool_hsm_core::config::Limit;
+use coordinatool_hsm_core::config::{HostChoice, HostMapping, Limit};
 use coordinatool_hsm_core::{HsmConfig, OperatorCommand};
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use lustre_sim::mdt::{Action, Call, FsEvent, LedgerEntry, NewFile, RecordStatus, UserRequest};
@@ -412,6 +412,35 @@ fn a_mover_that_resumes_late_destroys_no_data() {
             }
         }
     }
+}
+
+#[test]
+fn an_overtaken_archive_does_not_mark_the_released_file_dirty() {
+    let mut site = Scenario { lustre: LustreVersion::Next, ..site_with_short_leases(true) };
+    let mapping = |tag: &str, mover: &str| HostMapping {
+        tag: tag.to_owned(),
+        hosts: vec![mover.to_owned()],
+        choice: HostChoice::Any,
+    };
+    site.config.host_mappings = vec![mapping("t=a", "mover0"), mapping("t=b", "mover1")];
+    let mut world = World::started(site);
+    let fid = world.create_file();
+
+    // The first request waits for its frozen mover, and the MDT keeps it.
+    world.request(UserRequest::new(Action::Archive, [fid], b"t=a"));
+    let is_writing = |attempt: &Attempt| matches!(attempt.stage, Stage::Writing { .. });
+    world.wait_until(|world| world.movers[0].attempts.values().any(is_writing));
+    world.stop_mover(0, 200 * SECOND);
+    world.wait(30 * SECOND);
+
+    // The other mover completes a second request for the same file.
+    world.request(UserRequest::new(Action::Archive, [fid], b"t=b"));
+    world.end_daemon(true).unwrap();
+    world.wait(60 * SECOND);
+    world.user_call(Call::Release { fid }, Continuation::Ignore);
+    assert!(world.fs.file(fid).unwrap().released());
+
+    world.run().unwrap();
 }
 
 #[test]
