@@ -83,12 +83,12 @@ impl Engine {
         self.fencing.schedule_power_on(host.clone());
     }
 
-    /// Returns whether the history shows that a host has not connected since it was last fenced.
+    /// Returns whether the history shows that a host has not connected since its last fencing began.
     fn is_absent_since_fencing(&self, host: &HostId) -> bool {
         let newest_first = self.state.events.iter().rev().filter(|event| event.object == host.as_str());
         newest_first
             .take_while(|event| event.kind() != EventKind::Connected)
-            .any(|event| event.kind() == EventKind::Fence)
+            .any(|event| event.kind() == EventKind::Fencing)
     }
 
     /// Powers on each automatically fenced host, as soon as no group needs it to stay off.
