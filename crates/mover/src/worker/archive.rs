@@ -27,12 +27,14 @@ impl<P: MoverProcess> Worker<'_, P> {
         let data_version = self.store(archive, &file, data_version, was_archived)?;
         self.check_may_report_success()?;
 
+        // The cookie comes first, because its search can take long, and a failure must not end another file's request either.
+        let confirmed = self.confirm_cookie(&file);
+
         // No request overtakes a quick one. To that, a change of the archive id is the same as one just after its end.
         // This saves an RPC.
-        if self.may_have_lost_cookie() {
+        if confirmed.is_ok() && self.may_have_lost_cookie() {
             guards::confirm_archive(&file, self.item.archive_id).map_err(|error| request_error(&error))?;
         }
-        let confirmed = self.confirm_cookie(&file);
 
         // Close the file before reporting the success. Users can request a release as soon as the MDT shows
         // the file as archived, and Lustre before 2.15 cannot release an open file.

@@ -169,12 +169,11 @@ impl World {
             return self.abandon(mover, number);
         }
 
-        if has_succeeded && is_native && self.guard_archive(mover, number, &attempt) != 0 {
-            return self.end(mover, number);
-        }
-
         let errno = if has_succeeded { self.confirm_request(client, &attempt) } else { 0 };
         if errno == 0 {
+            if has_succeeded && is_native {
+                self.guard_archive(mover, number, &attempt);
+            }
             return self.end(mover, number);
         }
         if !is_native {
@@ -187,17 +186,16 @@ impl World {
         self.now - attempt.received_at >= MIN_COOKIE_REUSE_TIME.as_nanos() as u64
     }
 
-    /// Makes the last check of `coordinatool-mover` on an ARCHIVE. Returns the errno that has failed the attempt, or 0.
-    fn guard_archive(&mut self, mover: usize, number: u64, attempt: &Attempt) -> i32 {
+    /// Makes the last check of `coordinatool-mover` on an ARCHIVE, which can fail the attempt.
+    fn guard_archive(&mut self, mover: usize, number: u64, attempt: &Attempt) {
         if attempt.item.action != Action::Archive || !self.may_have_lost_cookie(attempt) {
-            return 0;
+            return;
         }
 
         let file = self.model_file(self.movers[mover].client, attempt.item.fid);
         let errno = guards::confirm_archive(&file, attempt.item.archive_id)
             .map_or_else(|error| error.errno(), |()| 0);
         self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.error = errno);
-        errno
     }
 
     /// Returns an errno if the success of an attempt must not be reported to the MDT, and otherwise 0.
