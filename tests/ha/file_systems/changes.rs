@@ -82,6 +82,24 @@ fn nids_are_not_changed_while_the_host_of_the_mgs_has_another_mount() {
 }
 
 #[test]
+fn a_nid_change_is_not_retried_while_a_target_is_started_ahead_of_its_turn() {
+    let (mut cluster, [mdt, _]) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    cluster.site().fail_at(&mdt.serial, "before-tunefs");
+    let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": true})).unwrap();
+    outcome(&mut cluster, command).unwrap_err();
+    cluster.site().release(&mdt.serial, "before-tunefs");
+
+    cluster.order("groups/fs-OST0000/start", &json!({})).unwrap();
+    let refusal = refused(&cluster, &format!("command {command} retry"));
+    assert!(refusal.contains("fs-OST0000 was started after command"), "{refusal}");
+
+    let repetition = cluster.order("file-systems/fs/nids", &json!({"writeconf": true})).unwrap();
+    finish(&mut cluster, repetition);
+    cluster.mount_client("fs");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
+}
+
+#[test]
 fn targets_that_a_failed_command_leaves_stopped_have_an_alert() {
     let (mut cluster, [_, ost]) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
     cluster.site().fail_at(&ost.serial, "before-tunefs");

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::command::Progress;
 use coordinatool_ha_api::events::EventKind;
-use coordinatool_ha_api::ids::CommandId;
+use coordinatool_ha_api::ids::{CommandId, ResourceId};
 use coordinatool_ha_api::jobs::status::Control;
 use coordinatool_ha_model::command::Denial;
 use coordinatool_ha_model::config::Config;
@@ -127,6 +127,38 @@ impl View<'_> {
             == resources.get(target).map(|resource| &resource.group)
     }
 
+    /// Returns a target that an ended NID change has stopped, and that an operator has started before its turn. A retry
+    /// does not repeat the stops. See [`Self::check_no_nid_change_running`] for the reason of the order.
+    fn target_started_ahead_of_nid_change<'j>(&self, command: &'j Jobs) -> Option<&'j ResourceId> {
+        let jobs = &command.jobs;
+        if !jobs.iter().any(is_tunefs) {
+            return None;
+        }
+
+        // An operator may have done some of the remaining starts, in the right order.
+        let is_reached = |job: &Job| match &job.goal {
+            JobGoal::Running(target) if self.resources.running_on(target).is_some() => true,
+            _ => job.is_done(),
+        };
+        let next_stage = jobs.iter().filter(|job| !is_reached(job)).map(|job| job.stage).min()?;
+
+        let starts_later = |target: &ResourceId| {
+            jobs.iter().any(|job| {
+                job.stage > next_stage && matches!(&job.goal, JobGoal::Running(id) if id == target)
+            })
+        };
+        let mut stopped = jobs.iter().filter_map(|job| match &job.goal {
+            JobGoal::Stopped { resource, .. } if job.is_done() => Some(resource),
+            _ => None,
+        });
+        stopped.find(|target| starts_later(target) && self.is_allowed_to_run(target))
+    }
+
+    fn is_allowed_to_run(&self, target: &ResourceId) -> bool {
+        let Some(resource) = self.config.resources.get(target) else { return false };
+        !self.group_flags(&resource.group).stopped && !self.is_kept_stopped(target)
+    }
+
     /// Plans a pause, resumption, cancellation or retry of a command with jobs. A retry is also possible
     /// after the command has finished.
     pub(super) fn plan_steering(
@@ -216,6 +248,12 @@ impl View<'_> {
             );
         }
         self.check_conflicts(remaining.iter().copied(), Some(command))?;
+        if let Some(target) = self.target_started_ahead_of_nid_change(stored_jobs) {
+            return conflict(format!(
+                "{target} was started after command {command} had stopped it, but targets with new NIDs must \
+                 start in order. Run the original command again."
+            ));
+        }
 
         let progress = Progress::Running { doing: "retrying".to_owned() };
         Ok(CommandPlan {
@@ -237,6 +275,10 @@ impl Engine {
 
 fn describe_job(job: &Job) -> String {
     format!("{}: {}", job.object, job.describe())
+}
+
+fn is_tunefs(job: &Job) -> bool {
+    matches!(job.goal, JobGoal::Changed { change: Change::Offline { work: OfflineWork::Tunefs(_), .. }, .. })
 }
 
 fn cancels_a_log_record(job: &Job) -> bool {
