@@ -135,23 +135,30 @@ impl View<'_> {
             return None;
         }
 
-        // An operator may have done some of the remaining starts, in the right order.
-        let is_reached = |job: &Job| match &job.goal {
-            JobGoal::Running(target) if self.resources.running_on(target).is_some() => true,
-            _ => job.is_done(),
-        };
-        let next_stage = jobs.iter().filter(|job| !is_reached(job)).map(|job| job.stage).min()?;
-
-        let starts_later = |target: &ResourceId| {
+        let is_stopped_by_command = |target: &ResourceId| {
             jobs.iter().any(|job| {
-                job.stage > next_stage && matches!(&job.goal, JobGoal::Running(id) if id == target)
+                job.is_done() && matches!(&job.goal, JobGoal::Stopped { resource, .. } if resource == target)
             })
         };
-        let mut stopped = jobs.iter().filter_map(|job| match &job.goal {
-            JobGoal::Stopped { resource, .. } if job.is_done() => Some(resource),
-            _ => None,
-        });
-        stopped.find(|target| starts_later(target) && self.is_allowed_to_run(target))
+        let mut started = starts(jobs)
+            .filter(|(_, target)| is_stopped_by_command(target) && self.is_allowed_to_run(target));
+        started
+            .find(|(start, target)| self.must_wait_for_earlier_start(jobs, start.stage, target))
+            .map(|(_, target)| target)
+    }
+
+    fn must_wait_for_earlier_start(&self, jobs: &[Job], stage: u32, target: &ResourceId) -> bool {
+        let mut earlier = starts(jobs).filter(|(job, _)| job.stage < stage);
+
+        // The command's own start of a target also lets that target's ancestors and dependents run.
+        let is_within =
+            |inner: &ResourceId, outer: &ResourceId| self.with_ancestors(inner).any(|id| id == outer);
+        if earlier.clone().any(|(_, other)| is_within(target, other) || is_within(other, target)) {
+            return false;
+        }
+
+        // An operator may have done the earlier starts too.
+        earlier.any(|(job, other)| !job.is_done() && self.resources.running_on(other).is_none())
     }
 
     fn is_allowed_to_run(&self, target: &ResourceId) -> bool {
@@ -248,7 +255,9 @@ impl View<'_> {
             );
         }
         self.check_conflicts(remaining.iter().copied(), Some(command))?;
-        if let Some(target) = self.target_started_ahead_of_nid_change(stored_jobs) {
+        if !stored.is_running()
+            && let Some(target) = self.target_started_ahead_of_nid_change(stored_jobs)
+        {
             return conflict(format!(
                 "{target} was started after command {command} had stopped it, but targets with new NIDs must \
                  start in order. Run the original command again."
@@ -275,6 +284,14 @@ impl Engine {
 
 fn describe_job(job: &Job) -> String {
     format!("{}: {}", job.object, job.describe())
+}
+
+/// Returns the jobs that start a target, each with its target.
+fn starts(jobs: &[Job]) -> impl Iterator<Item = (&Job, &ResourceId)> + Clone {
+    jobs.iter().filter_map(|job| match &job.goal {
+        JobGoal::Running(target) => Some((job, target)),
+        _ => None,
+    })
 }
 
 fn is_tunefs(job: &Job) -> bool {
