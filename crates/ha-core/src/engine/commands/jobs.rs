@@ -161,11 +161,6 @@ impl View<'_> {
         earlier.any(|(job, other)| !job.is_done() && self.resources.running_on(other).is_none())
     }
 
-    fn is_allowed_to_run(&self, target: &ResourceId) -> bool {
-        let Some(resource) = self.config.resources.get(target) else { return false };
-        !self.group_flags(&resource.group).stopped && !self.is_kept_stopped(target)
-    }
-
     /// Plans a pause, resumption, cancellation or retry of a command with jobs. A retry is also possible
     /// after the command has finished.
     pub(super) fn plan_steering(

@@ -92,7 +92,7 @@ impl Engine {
     fn allow_start(&mut self, context: &JobContext, resource: &ResourceId) -> Result<(), JobHalt> {
         let group = self.group_for_job(resource)?;
         let flags = self.view().group_flags(&group);
-        if !flags.stopped && !self.view().is_kept_stopped(resource) {
+        if self.view().is_allowed_to_run(resource) {
             return Ok(());
         }
 

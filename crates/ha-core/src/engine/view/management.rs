@@ -173,6 +173,12 @@ impl View<'_> {
         self.with_ancestors(member).any(|resource| self.state.stopped.contains(resource))
     }
 
+    /// Returns true if no stopped flag keeps a configured resource from running.
+    pub(crate) fn is_allowed_to_run(&self, id: &ResourceId) -> bool {
+        let Some(resource) = self.config.resources.get(id) else { return false };
+        !self.group_flags(&resource.group).stopped && !self.is_kept_stopped(id)
+    }
+
     pub(crate) fn is_target(&self, id: &ResourceId) -> bool {
         self.config.resources.get(id).is_some_and(|resource| storage::is_target(&resource.spec))
     }
