@@ -126,7 +126,7 @@ pub fn confirm_archive_id(file: &impl HsmFile, requested: u32) -> Result<(), Gua
 }
 
 /// Like [`confirm_archive_id`], and also fails if the file is released. This is for `coordinatool-mover`, whose request
-/// another mover can overtake, and which never replaces that mover's later copy.
+/// another mover can overtake, and which never destroys that mover's later copy.
 ///
 /// The release has changed the data version, so the client would report the success as EBUSY (`ll_ioc_copy_end`). Since
 /// LU-19829, the MDT then marks the file dirty (`hsm_cdt_request_completed`), and refuses to restore it.

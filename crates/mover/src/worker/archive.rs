@@ -30,8 +30,8 @@ impl<P: MoverProcess> Worker<'_, P> {
         // The cookie comes first, because its search can take long, and a failure must not end another file's request either.
         let confirmed = self.confirm_cookie(&file);
 
-        // No request overtakes a quick one. To that, a change of the archive id is the same as one just after its end.
-        // This saves an RPC.
+        // A quick request skips this check, which saves an RPC. No other request overtakes it, and a change of the
+        // archive id during it is the same as one just after its end.
         if confirmed.is_ok() && self.may_have_lost_cookie() {
             guards::confirm_archive(&file, self.item.archive_id).map_err(|error| request_error(&error))?;
         }
