@@ -100,6 +100,25 @@ fn a_nid_change_is_not_retried_while_a_target_is_started_ahead_of_its_turn() {
 }
 
 #[test]
+fn a_nid_change_is_retried_after_manual_starts_in_the_right_order() {
+    let (mut cluster, [mdt, _]) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    cluster.site().fail_at(&mdt.serial, "before-registration");
+    let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": true})).unwrap();
+    outcome(&mut cluster, command).unwrap_err();
+    cluster.site().release(&mdt.serial, "before-registration");
+
+    cluster.run_client("clear fs-MDT0000");
+    for target in ["fs-MDT0000", "fs-OST0000"] {
+        cluster.run_client(&format!("start {target}"));
+    }
+    cluster.run_client(&format!("command {command} retry"));
+    finish(&mut cluster, command);
+
+    cluster.mount_client("fs");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
+}
+
+#[test]
 fn targets_that_a_failed_command_leaves_stopped_have_an_alert() {
     let (mut cluster, [_, ost]) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
     cluster.site().fail_at(&ost.serial, "before-tunefs");

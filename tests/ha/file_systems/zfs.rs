@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
 use harness::ha::{Cluster, Disk, Shape};
+use harness::json;
 
 use super::support::*;
 
@@ -389,6 +390,28 @@ fn an_imported_file_system_stops_starts_and_gets_new_nids() {
 
     let property = site.run("h0", "zfs get -H -o property,value lustre:mgsnode tank/ost");
     assert_eq!(property, "lustre:mgsnode\t10.9.9.2@tcp:10.9.9.1@tcp\n");
+    cluster.mount_client("fs");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
+}
+
+#[test]
+fn a_nid_change_is_retried_after_its_own_start_of_a_shared_pool_has_failed() {
+    let (mut cluster, disks) = with_disks::<2>(slow_detection());
+    write(&cluster, &pool("tank", ON_H0, &MIRROR, &disks), &[("MDT0000", "tank/m"), ("OST0000", "tank/o")]);
+    cluster.run_client("fs create fs --yes");
+
+    let mdt_serial = "tank+m";
+    cluster.site().fail_at(mdt_serial, "before-registration");
+    let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": true})).unwrap();
+    outcome(&mut cluster, command).unwrap_err();
+
+    let retry = format!("command {command} retry");
+    assert_refused(&cluster, &retry, "fs-MDT0000 failed on every host");
+
+    cluster.site().release(mdt_serial, "before-registration");
+    cluster.run_client("clear fs-MDT0000");
+    cluster.run_client(&retry);
+    finish(&mut cluster, command);
     cluster.mount_client("fs");
     assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
 }
