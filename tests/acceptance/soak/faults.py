@@ -1,5 +1,6 @@
 """Causes the faults of a schedule, and ends them. It repairs nothing: the site must do that itself."""
 
+import json
 import shlex
 import threading
 import time
@@ -220,8 +221,16 @@ class Faults:
         finally:
             self.run_in_archive("rm -f soak-filler")
 
+    def find_unfinished_failover(self) -> str | None:
+        status = self.hosts.run_on_any(self.roles.managers, "ctool ha status --json", Check.HEALTH)
+        groups = [group["id"] for group in json.loads(status)["groups"] if group["phase"] != "running"]
+        return f"the upgrade cannot begin, because these groups do not run: {groups}" if groups else None
+
     def upgrade(self, _: Fault) -> None:
         """Follows docs/site/upgrade.md, but drains no mover, and does not leave the leaders for last."""
+        # A fault can outlast its end: a short freeze suspends a ZFS pool, whose server is then fenced.
+        self.hosts.wait(Check.HEALTH, self.find_unfinished_failover)
+
         steps = [
             (self.roles.servers, "coordinatool-agent coordinatool-observer"),
             (self.roles.managers, "coordinatool-ha"),
