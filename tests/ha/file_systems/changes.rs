@@ -1,6 +1,6 @@
 //! Changes to a running file system. `--no-hsm` keeps the client from contacting HSM daemons on this machine.
 
-use harness::ha::CLIENT;
+use harness::ha::{CLIENT, Cluster, GroupShape};
 use harness::json;
 
 use super::support::*;
@@ -111,6 +111,74 @@ fn a_nid_change_is_retried_after_manual_starts_in_the_right_order() {
     for target in ["fs-MDT0000", "fs-OST0000"] {
         cluster.run_client(&format!("start {target}"));
     }
+    cluster.run_client(&format!("command {command} retry"));
+    finish(&mut cluster, command);
+
+    cluster.mount_client("fs");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
+}
+
+#[test]
+fn a_nid_change_is_retried_after_another_file_system_has_started_its_mgs() {
+    let (mut cluster, [_, ost]) = created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let disk = cluster.add_disk(1, ON_H1);
+    cluster.write_file_system("other", &[("MDT0000", &disk)]);
+    let file = cluster.directory().join("ha.d/other.yaml");
+    let without_mgs = std::fs::read_to_string(&file).unwrap().replace(", mgs: true", "");
+    std::fs::write(&file, format!("mgs: fs\n{without_mgs}")).unwrap();
+    cluster.run_client("fs create other --yes");
+    cluster.run_client("fs stop other --no-hsm --yes");
+
+    cluster.site().fail_at(&ost.serial, "before-tunefs");
+    let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": true})).unwrap();
+    outcome(&mut cluster, command).unwrap_err();
+    cluster.site().release(&ost.serial, "before-tunefs");
+
+    cluster.run_client("fs start other --no-hsm --yes");
+    wait_mounted(&cluster, "fs-MDT0000", "h0");
+    cluster.run_client(&format!("command {command} retry"));
+    finish(&mut cluster, command);
+
+    cluster.mount_client("fs");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
+}
+
+#[test]
+fn a_nid_change_is_retried_after_its_own_start_of_nested_targets_has_failed() {
+    let mut cluster = Cluster::with_site(slow_detection());
+    let [mdt, ost] = [(); 2].map(|()| cluster.add_disk(1, ON_H0).serial);
+    let common = "--fsname=fs --index=0 --servicenode=10.0.0.1@tcp --servicenode=10.0.0.2@tcp";
+    for (role, serial) in [("--mgs --mdt", &mdt), ("--ost --mgsnode=10.0.0.1@tcp", &ost)] {
+        cluster.site().run("h0", &format!("mkfs.lustre {common} {role} /dev/disk/by-id/wwn-0x{serial}"));
+    }
+
+    // Each resource is named after its disk, because the harness replaces `%r` with that name.
+    let parameters =
+        [("target", "/dev/disk/by-id/wwn-0x%r"), ("mountpoint", "/mnt/%r"), ("make_mountpoint", "true")];
+    let group = GroupShape {
+        children: vec![ost.clone()],
+        kind: "lustre/Lustre".to_owned(),
+        parameters: parameters.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        ..GroupShape::new(&mdt, "h0", &["h1"])
+    };
+    cluster.reshape(|shape| shape.groups.push(group));
+    let file_system = format!(
+        "name: fs\nnids: {{h0: [10.0.0.1@tcp], h1: [10.0.0.2@tcp]}}\ntargets:\n\
+         - {{name: MDT0000, resource: {mdt}, serial: {mdt}, mgs: true}}\n\
+         - {{name: OST0000, resource: {ost}, serial: {ost}}}\n"
+    );
+    std::fs::create_dir_all(cluster.directory().join("ha.d")).unwrap();
+    std::fs::write(cluster.directory().join("ha.d/fs.yaml"), file_system).unwrap();
+    cluster.start_agents();
+    cluster.start_manager();
+    cluster.wait("both targets run", |status| status.runs_on(&mdt, "h0"));
+
+    cluster.site().fail_at(&mdt, "before-registration");
+    let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": true})).unwrap();
+    outcome(&mut cluster, command).unwrap_err();
+    cluster.site().release(&mdt, "before-registration");
+
+    cluster.run_client(&format!("clear {mdt}"));
     cluster.run_client(&format!("command {command} retry"));
     finish(&mut cluster, command);
 
