@@ -7,7 +7,7 @@ use harness::policy::Engine;
 
 use super::super::tiers;
 use super::{
-    RULE, create_old, existing, list_path, listed, logged, make_old, policy, run_until_gone,
+    RULE, create_old, existing, json_lines, list_path, listed, logged, make_old, policy, run_until_gone,
     start_and_publish,
 };
 
@@ -140,7 +140,12 @@ fn the_quarantine_of_another_pool_does_not_count_as_freed() {
     let engine = start_and_publish(&bed, &(flash + disk.trim_start_matches("rules:")));
     run_until_gone(&bed, &engine, "disk/60");
 
+    // The notices must begin together. Otherwise the two younger files could be due first, and free enough.
     let files = tiers::create(&bed, "flash", &[40, 41, 42, 1, 2, 3, 4, 5, 6]);
+    bed.wait("the old files are indexed", || {
+        json_lines(&engine, &["find", "pool == flash and type == file and last_access > 30d"]).len() == 3
+    });
+
     engine.enable("flash");
     bed.wait("the oldest file in the full pool is purged", || {
         engine.run("flash");
