@@ -29,8 +29,13 @@ impl Engine {
     pub(super) fn mark_earlier_stops(&mut self) {
         let stored = self.state.candidates.values().flatten();
         let tracked: BTreeSet<_> = stored.map(|(_, stored)| &stored.spec.id).collect();
+
+        // A stopped floating group has no candidates, even if it was configured all the time.
+        let floats = |group: &GroupId| self.config.groups.get(group).is_some_and(|group| group.rules.floats);
         let returned = self.config.resources.values().filter(|resource| {
-            !tracked.contains(&resource.spec.id) && StorageName::of(&resource.spec).is_some()
+            !tracked.contains(&resource.spec.id)
+                && !floats(&resource.group)
+                && StorageName::of(&resource.spec).is_some()
         });
 
         let stopped = returned.filter(|resource| self.view().has_own_stop(&resource.spec.id));

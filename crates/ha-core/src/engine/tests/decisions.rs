@@ -487,6 +487,21 @@ fn a_stop_outlasts_a_reload_that_removes_only_the_root_of_its_group() {
 }
 
 #[test]
+fn a_stop_holds_if_a_restarted_manager_finds_the_pool_imported() {
+    for floats in [false, true] {
+        let mut config = config(TANK, &["tank"]);
+        std::sync::Arc::make_mut(config.groups.get_mut("tank").unwrap()).rules.floats = floats;
+        let mut harness = after(config, "tank", Command::Stop { target: "tank".into() });
+
+        harness.host("h0").active.insert("tank".into());
+        harness.restart(harness.stored.clone(), LostState::No);
+        harness.run(MINUTE);
+
+        assert!(!harness.host("h0").active.contains("tank"), "floats: {floats}; {:?}", harness.log);
+    }
+}
+
+#[test]
 fn a_stop_from_before_a_removal_holds_unless_the_pool_returns_imported() {
     for (is_imported, is_stopped_again) in [(false, false), (true, false), (true, true)] {
         let stop = || Command::Stop { target: "tank".into() };
