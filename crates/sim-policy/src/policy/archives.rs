@@ -12,36 +12,43 @@ use super::thread::Thread;
 /// A flag in the number that stands for a file's data. With this flag, the number stands for another version
 /// of the data, which exists only in a backup of the archive.
 const FROM_BACKUP: u32 = 1 << 31;
+const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ArchiveCopy {
     pub stored: StoredCopy,
     pub content: u32,
+    /// When the file was archived, in nanoseconds.
+    pub generation: u64,
 }
 
 impl ArchiveCopy {
     pub fn reference(&self) -> CopyReference {
         let StoredCopy { size, mtime, .. } = self.stored;
-        CopyReference { generation: self.content.into(), size, checksum: self.content.into(), mtime }
+        CopyReference { generation: self.generation, size, checksum: self.content.into(), mtime }
     }
 }
 
-/// Returns the record of a copy. The content number serves as both its checksum and its generation.
-fn record_of(content: u32) -> CopyRecord {
-    CopyRecord::Present { generation: content.into(), checksum: content.into() }
+/// Returns the record of a copy. The content number serves as its checksum.
+fn record_of(content: u32, generation: u64) -> CopyRecord {
+    CopyRecord::Present { generation, checksum: content.into() }
 }
 
 impl Site {
     pub fn store_copy(&mut self, fid: Fid, archive: ArchiveId) {
         let inode = &self.namespace.inodes[&fid];
         let Attributes { size, mtime, uid, gid, .. } = inode.attributes;
-        let stored = StoredCopy { archive, size, record: record_of(inode.content), mtime, uid, gid };
-        let copy = ArchiveCopy { stored, content: inode.content };
+        let content = inode.content;
+        let now = self.time();
+
+        // Two versions can be archived in one second, and must still have different generations.
+        let generation = now.0.cast_unsigned() * NANOSECONDS_PER_SECOND + u64::from(content);
+        let stored = StoredCopy { archive, size, record: record_of(content, generation), mtime, uid, gid };
+        let copy = ArchiveCopy { stored, content, generation };
         self.copies.insert(fid, copy);
 
         // The mover stores a reference in an xattr, which changes the ctime. That change must not make a
         // rule act on the file again.
-        let now = self.time();
         self.update(fid, |inode| {
             inode.attributes.ctime = now;
             inode.attributes.reference = Some(copy.reference());
@@ -70,7 +77,8 @@ impl Site {
             && copy.stored.size > 0
         {
             copy.content |= FROM_BACKUP;
-            copy.stored.record = record_of(copy.content);
+            copy.generation -= NANOSECONDS_PER_SECOND;
+            copy.stored.record = record_of(copy.content, copy.generation);
             self.report.reverted_copies += 1;
             self.note(format_args!("the copy of {fid} is replaced from a backup"));
         }
