@@ -487,17 +487,21 @@ fn a_stop_outlasts_a_reload_that_removes_only_the_root_of_its_group() {
 }
 
 #[test]
-fn a_stop_holds_if_a_restarted_manager_finds_the_pool_imported() {
-    for floats in [false, true] {
-        let mut config = config(TANK, &["tank"]);
-        std::sync::Arc::make_mut(config.groups.get_mut("tank").unwrap()).rules.floats = floats;
+fn a_stop_holds_if_a_restarted_manager_finds_the_resource_started() {
+    // A floating group can have no pool or device, but a plain word in `target` counts as storage too.
+    let hosts = "[{hostname: h0, fencing: [{agent: fence_x}]}, {hostname: h1, fencing: [{agent: fence_y}]}]";
+    let resources = "[{name: tank, kind: test/Service, parameters: {target: tank}}]";
+    for place in ["home_host: h0, failover_hosts: [h1]", "hosts: any"] {
+        let text =
+            format!("hosts: {hosts}\nresources: {resources}\nresource_groups: [{{root: tank, {place}}}]");
+        let config = load(&text, "test").unwrap().config;
         let mut harness = after(config, "tank", Command::Stop { target: "tank".into() });
 
         harness.host("h0").active.insert("tank".into());
         harness.restart(harness.stored.clone(), LostState::No);
         harness.run(MINUTE);
 
-        assert!(!harness.host("h0").active.contains("tank"), "floats: {floats}; {:?}", harness.log);
+        assert!(!harness.host("h0").active.contains("tank"), "{place}; {:?}", harness.log);
     }
 }
 
