@@ -6,8 +6,8 @@
 
 use std::ffi::c_int;
 
-use coordinatool_mover_link::guards::HsmFile;
-use lustreapi_sys::abi::{self, HS_ARCHIVED, HS_DIRTY};
+use coordinatool_mover_link::guards::{FileHsmState, HsmFile};
+use lustreapi_sys::abi;
 
 use crate::attempts::{self, Attempt};
 
@@ -28,6 +28,6 @@ fn may_end_archive(attempt: &Attempt) -> bool {
 }
 
 fn has_current_copy(attempt: &Attempt) -> bool {
-    let flags = attempt.handle.open_file(attempt.key.fid).and_then(|file| file.flags());
-    flags.is_ok_and(|flags| flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED)
+    let state = attempt.handle.open_file(attempt.key.fid).and_then(|file| file.state());
+    state.is_ok_and(FileHsmState::counts_as_archived)
 }

@@ -3,14 +3,16 @@
 //! The handles are opaque, so this table stores the associated data by handle address. It is lock-free, so
 //! that a child forked at any moment can use its copy.
 
+use std::num::NonZeroU64;
 use std::ptr;
-use std::sync::atomic::{AtomicI32, AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_mover_link::guards::Release;
 use lustreapi_sys::{Fid, abi};
 
+use crate::archive_source::StatHash;
 use crate::handle::Handle;
 
 /// One attempt at a request, from begin to end.
@@ -30,6 +32,10 @@ pub(crate) struct Attempt {
     pub release: Release,
     /// For an archive, the errno of the check of its archive id when the attempt began, or 0.
     pub archive_id_errno: i32,
+    /// For an archive, the file's size and mtime when the attempt began.
+    pub stat: Option<StatHash>,
+    /// The copytool has begun the attempt with `is_error`.
+    pub only_reports_failure: bool,
     /// The copytool that runs the attempt.
     pub handle: &'static Handle,
 }
@@ -55,6 +61,8 @@ struct Node {
     began_at: AtomicU64,
     release: AtomicU64,
     archive_id_errno: AtomicI32,
+    stat: AtomicU64,
+    only_reports_failure: AtomicBool,
     handle: AtomicPtr<Handle>,
     next: *mut Node,
 }
@@ -102,6 +110,8 @@ impl Node {
         self.began_at.store(attempt.began_at.0, Ordering::Relaxed);
         self.release.store(attempt.release.0, Ordering::Relaxed);
         self.archive_id_errno.store(attempt.archive_id_errno, Ordering::Relaxed);
+        self.stat.store(attempt.stat.map_or(0, |stat| stat.0.get()), Ordering::Relaxed);
+        self.only_reports_failure.store(attempt.only_reports_failure, Ordering::Relaxed);
         self.handle.store(ptr::from_ref(attempt.handle).cast_mut(), Ordering::Relaxed);
     }
 
@@ -118,6 +128,8 @@ impl Node {
             began_at: Mono(self.began_at.load(Ordering::Relaxed)),
             release: Release(self.release.load(Ordering::Relaxed)),
             archive_id_errno: self.archive_id_errno.load(Ordering::Relaxed),
+            stat: NonZeroU64::new(self.stat.load(Ordering::Relaxed)).map(StatHash),
+            only_reports_failure: self.only_reports_failure.load(Ordering::Relaxed),
             handle,
         })
     }
@@ -169,6 +181,8 @@ fn add_claimed_node(bucket: &'static AtomicPtr<Node>) -> &'static Node {
         began_at: AtomicU64::new(0),
         release: AtomicU64::new(0),
         archive_id_errno: AtomicI32::new(0),
+        stat: AtomicU64::new(0),
+        only_reports_failure: AtomicBool::new(false),
         handle: AtomicPtr::new(ptr::null_mut()),
         next: ptr::null_mut(),
     }));

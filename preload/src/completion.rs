@@ -57,6 +57,10 @@ pub(crate) unsafe fn end(
         0 => unsafe { check_success(attempt, hcp) },
         errval => errval,
     };
+    if attempt.action == abi::HSMA_ARCHIVE {
+        // SAFETY: as above.
+        errval = unsafe { guards::end_archive(attempt, hcp, errval) };
+    }
 
     // The real end sets the times only after its sync, so a power cut would leave the time of the restore on the OSTs.
     if let (Ok(Some(released)), Some(volatile), 0) = (&released, &volatile, errval)
@@ -155,7 +159,7 @@ unsafe fn check_success(attempt: &Attempt, hcp: *const Hcp) -> c_int {
         abi::HSMA_ARCHIVE => match handle.sync_copy(key.fid) {
             Err(errno) => errno,
             // SAFETY: the caller passes a live action.
-            Ok(()) => unsafe { data_file(hcp) }.map_or(0, |file| check_archived_file(attempt, file)),
+            Ok(()) => unsafe { data_file(hcp) }.map_or(0, |file| check_archived_size(attempt, &file)),
         },
         abi::HSMA_RESTORE if handle.has_lost_archive() => libc::ENOENT,
         _ => 0,
@@ -163,14 +167,10 @@ unsafe fn check_success(attempt: &Attempt, hcp: *const Hcp) -> c_int {
 }
 
 /// Returns 0 if this ARCHIVE may succeed, or else the errno to report. `file` is the one that it has read.
-fn check_archived_file(attempt: &Attempt, file: File) -> c_int {
-    if let Err(error) = archive_size::confirm(&file) {
-        log::line(Level::Error, &format!("archive of {} failed: {error}", attempt.key.fid));
-        return error.errno();
-    }
-
-    // To a quick request, a change of the archive id is the same as one just after its end. This saves an RPC.
-    if guards::may_have_lost_cookie(attempt) { guards::check_archive_id(attempt, Some(file)) } else { 0 }
+fn check_archived_size(attempt: &Attempt, file: &File) -> c_int {
+    let Err(error) = archive_size::confirm(file) else { return 0 };
+    log::line(Level::Error, &format!("archive of {} failed: {error}", attempt.key.fid));
+    error.errno()
 }
 
 /// Tells the daemon about a completion that was reported to the MDT. `rc` is the result of the real

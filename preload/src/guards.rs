@@ -3,17 +3,19 @@
 use std::ffi::c_int;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, IntoRawFd};
+use std::os::fd::IntoRawFd;
 
 use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::guards::{
-    self, GuardError, HsmFile, MIN_COOKIE_REUSE_TIME, Protection, Release,
+    self, ArchiveSource, GuardError, HsmFile, MIN_COOKIE_REUSE_TIME, Protection, Release,
 };
 use coordinatool_mover_link::hsm_file::{LeaseRequest, layout_generation_would_wrap, set_lease};
 use coordinatool_mover_link::mtime;
 use lustreapi_sys::abi;
 
+use crate::archive_source::Source;
 use crate::attempts::Attempt;
+use crate::completion::data_file;
 use crate::real::Hcp;
 use crate::{clock, log};
 
@@ -123,11 +125,40 @@ fn requested_archive_id(attempt: &Attempt) -> u32 {
     attempt.handle.shared.archive_id(attempt.key.cookie).unwrap_or(0)
 }
 
-/// Returns 0 if this ARCHIVE may succeed, or else the errno to report. `file` is the one that it has read.
-pub(crate) fn check_archive_id(attempt: &Attempt, file: Option<File>) -> c_int {
-    let Some(file) = file else { return 0 };
-    let Err(error) = guards::confirm_archive_id(&file, requested_archive_id(attempt)) else { return 0 };
-    log::line(Level::Error, &format!("archive of {} failed: {error}", attempt.key.fid));
+/// Returns 0 if this ARCHIVE may succeed later, or else the errno to report. `file` is the one that it will read.
+pub(crate) fn check_archive_id(attempt: &Attempt, file: &File) -> c_int {
+    guards::confirm_archive_id(file, requested_archive_id(attempt))
+        .map_or_else(|error| refuse_archive(attempt, &error), |()| 0)
+}
+
+/// Protects the file of an ARCHIVE that may have overwritten a newer copy. Returns the errno to report instead of `errval`.
+///
+/// # Safety
+///
+/// `hcp` must be the live action handle of `attempt`.
+pub(crate) unsafe fn end_archive(attempt: &Attempt, hcp: *const Hcp, errval: c_int) -> c_int {
+    // An action that was begun only to report a failure has written nothing. A quick request skips the check, which saves
+    // an RPC. No other request overtakes it, and a change of the archive id during it is the same as one just after its end.
+    if attempt.only_reports_failure || !may_have_lost_cookie(attempt) {
+        return errval;
+    }
+
+    // SAFETY: the caller passes a live action.
+    let Some(file) = (unsafe { data_file(hcp) }) else { return errval };
+    // SAFETY: as above.
+    let Some(source) = (unsafe { Source::of(attempt, hcp, &file) }) else { return errval };
+    let Err(error) = guards::confirm_replaced_copy(&file, requested_archive_id(attempt), &source) else {
+        return errval;
+    };
+
+    let errno = refuse_archive(attempt, &error);
+    if errval == 0 { errno } else { errval }
+}
+
+/// Logs why an archive must not succeed, and returns its errno.
+fn refuse_archive(attempt: &Attempt, error: &GuardError) -> c_int {
+    let level = if matches!(error, GuardError::AlreadyArchived) { Level::Normal } else { Level::Error };
+    log::line(level, &format!("archive of {} failed: {error}", attempt.key.fid));
     error.errno()
 }
 
@@ -202,7 +233,9 @@ pub(crate) unsafe fn after_unreported_success(attempt: &Attempt, hcp: *const Hcp
     let result = match open(attempt) {
         Ok(None) => return,
         // SAFETY: the caller passes a live action.
-        Ok(Some(file)) if attempt.action == abi::HSMA_ARCHIVE && unsafe { is_unchanged(&file, hcp) } => {
+        Ok(Some(file))
+            if attempt.action == abi::HSMA_ARCHIVE && unsafe { is_unchanged(attempt, hcp, &file) } =>
+        {
             return;
         }
         Ok(Some(file)) => guards::distrust_copy(&file),
@@ -232,20 +265,7 @@ pub(crate) unsafe fn after_unreported_success(attempt: &Attempt, hcp: *const Hcp
 /// # Safety
 ///
 /// `hcp` must be a live archive action from the real begin.
-unsafe fn is_unchanged(file: &File, hcp: *const Hcp) -> bool {
-    /// `_IOR('f', 218, struct ioc_data_version)`.
-    const LL_IOC_DATA_VERSION: libc::Ioctl = 0x8010_66da;
-    const LL_DV_RD_FLUSH: u32 = 1;
-    #[repr(C)]
-    struct DataVersion {
-        version: u64,
-        layout_version: u32,
-        flags: u32,
-    }
-
-    let mut current = DataVersion { version: 0, layout_version: 0, flags: LL_DV_RD_FLUSH };
-    // SAFETY: the argument of this request is a struct ioc_data_version.
-    let rc = unsafe { libc::ioctl(file.as_raw_fd(), LL_IOC_DATA_VERSION, &mut current) };
-    // SAFETY: every action handle starts with its magic number, and this one implies liblustreapi's layout.
-    rc == 0 && unsafe { (*hcp).magic == abi::CP_PRIV_MAGIC && (*hcp).copy.hc_data_version == current.version }
+unsafe fn is_unchanged(attempt: &Attempt, hcp: *const Hcp, file: &File) -> bool {
+    // SAFETY: the caller passes a live action.
+    unsafe { Source::of(attempt, hcp, file) }.is_some_and(|source| source.has_same_data_version())
 }

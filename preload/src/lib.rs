@@ -14,6 +14,7 @@
 
 mod archive_error;
 mod archive_size;
+mod archive_source;
 mod attempts;
 mod children;
 mod clock;
@@ -321,6 +322,8 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
             began_at: clock::now(),
             release: Release::default(),
             archive_id_errno: 0,
+            stat: None,
+            only_reports_failure: is_error,
             handle,
         };
         if handle.is_unregistered() {
@@ -363,10 +366,14 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         if attempt.action == abi::HSMA_RESTORE && !is_error && rc < 0 {
             return completion::fail_begin_of_restore(&attempt, -rc);
         }
-        if rc == 0 && attempt.action == abi::HSMA_ARCHIVE && !is_error {
+        if rc == 0
+            && attempt.action == abi::HSMA_ARCHIVE
+            && !is_error
             // SAFETY: the real begin succeeded, so it has stored an action handle in `*phcp`.
-            attempt.archive_id_errno =
-                guards::check_archive_id(&attempt, unsafe { completion::data_file(*phcp) });
+            && let Some(file) = unsafe { completion::data_file(*phcp) }
+        {
+            attempt.archive_id_errno = guards::check_archive_id(&attempt, &file);
+            attempt.stat = archive_source::StatHash::of(&file);
         }
         if rc == 0 {
             // SAFETY: the real begin succeeded, so it has stored an action handle in `*phcp`.

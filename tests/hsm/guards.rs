@@ -1,6 +1,7 @@
 //! Races and crashes inside a copytool, which only the preload library can see.
 
 use std::fs;
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use coordinatool_mover_link::guards::MIN_COOKIE_REUSE_TIME;
@@ -8,7 +9,7 @@ use harness::{
     ARCHIVED, Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Signal, Step, Testbed,
     TestbedSettings,
 };
-use lustreapi_sys::abi::{HS_LOST, HS_RELEASED};
+use lustreapi_sys::abi::{HS_EXISTS, HS_LOST, HS_RELEASED};
 use rustix::process::{Pid, kill_process};
 
 fn steps(mover: &Mover<'_>, step: &str, action: &str) -> Vec<Step> {
@@ -120,6 +121,89 @@ fn a_frozen_copytool_does_not_overwrite_a_newer_copy() {
 #[test]
 fn a_frozen_copytool_without_a_connection_does_not_overwrite_a_newer_copy() {
     frozen_archive_destroys_no_newer_copy("guard-absent", |daemon| daemon.crash_and_restart());
+}
+
+/// A copytool has copied a file's old data, and hangs. A daemon without a store restarts, and lets another copytool
+/// archive the new data.
+struct OvertakenArchive<'bed> {
+    file: FileSet<'bed>,
+    hung: Mover<'bed>,
+    gate: Gate,
+    _other: Mover<'bed>,
+    daemon: Daemon<'bed>,
+}
+
+impl<'bed> OvertakenArchive<'bed> {
+    /// With `shares_temporary_file`, the other copytool takes the hung one's temporary file, whose rename then fails.
+    fn start(bed: &'bed Testbed, shares_temporary_file: bool) -> Self {
+        let mut daemon = Daemon::start(bed, &short_lease().line("store none"));
+        let gate = Gate::closed_for_all(bed, "1");
+        let settings = MoverSettings::new(bed, "a", 1).argument("--no-progress");
+        let mut hung = settings.argument("--hold-rename").argument(gate.path()).start(bed);
+        let file = FileSet::create(bed, 0..1);
+        let temporary = hung.archive().join(format!("{}_tmp", file.fids()[0]));
+        let saved = bed.directory().join("saved");
+
+        file.archive(&Request::archive(1));
+        bed.wait("the old data is copied", || fs::read(&temporary).is_ok_and(|data| data == b"foo.0\n"));
+        hung.freeze();
+        let frozen = Instant::now();
+        daemon.crash_and_restart();
+        let mut descriptor = fs::File::options().write(true).open(&temporary).unwrap();
+        if !shares_temporary_file {
+            fs::rename(&temporary, &saved).unwrap();
+        }
+
+        fs::write(file.path(0), "newer\n").unwrap();
+        let other = MoverSettings::new(bed, "b", 2).start(bed);
+        file.archive(&Request::archive(1));
+        file.wait_archived();
+        if shares_temporary_file {
+            // This stands for the write in which the copytool has hung.
+            descriptor.write_all(b"foo.0\n").unwrap();
+        } else {
+            fs::rename(&saved, &temporary).unwrap();
+        }
+
+        bed.wait("the request no longer counts as quick", || frozen.elapsed() > MIN_COOKIE_REUSE_TIME);
+        Self { file, hung, gate, _other: other, daemon }
+    }
+
+    fn resume(&mut self, bed: &Testbed) {
+        self.gate.open();
+        self.hung.signal(Signal::CONT);
+        wait_step(bed, &self.hung, "ended", "ARCHIVE", 1);
+    }
+}
+
+#[test]
+fn a_released_file_does_not_get_the_old_data_of_an_overtaken_archive() {
+    for shares_temporary_file in [true, false] {
+        let bed = Testbed::start(&format!("guard-overtaken-released-{shares_temporary_file}"));
+        let mut overtaken = OvertakenArchive::start(&bed, shares_temporary_file);
+        // The embedded Lustre releases no open file while it has an archive request.
+        bed.lustre().set_parameter("hsm_control", "purge");
+        bed.wait("the file is released", || bed.lustre().try_release(&overtaken.file.path(0)));
+
+        overtaken.resume(&bed);
+        let content = read(&bed, &overtaken.file, 0);
+        assert!(content.is_err(), "{content:?}");
+        assert_eq!(overtaken.file.states(), [HS_EXISTS | ARCHIVED | HS_RELEASED | HS_LOST]);
+    }
+}
+
+#[test]
+fn a_file_is_not_released_with_the_copy_that_an_overtaken_archive_has_left() {
+    for shares_temporary_file in [true, false] {
+        let bed = Testbed::start(&format!("guard-overtaken-{shares_temporary_file}"));
+        let mut overtaken = OvertakenArchive::start(&bed, shares_temporary_file);
+        // Otherwise the daemon may dispatch the rejected request again, which repairs the copy.
+        overtaken.daemon.lock(1);
+
+        overtaken.resume(&bed);
+        assert!(!bed.lustre().try_release(&overtaken.file.path(0)), "{shares_temporary_file}");
+        assert_eq!(overtaken.file.states(), [HS_EXISTS | ARCHIVED | HS_LOST]);
+    }
 }
 
 #[test]

@@ -70,6 +70,9 @@ pub struct Options {
     /// action's data.
     #[arg(long, value_name = "DIR")]
     pub hold: Option<PathBuf>,
+    /// Like --hold, but block archive actions after they have copied the data, before they rename the copy.
+    #[arg(long, value_name = "DIR")]
+    pub hold_rename: Option<PathBuf>,
     /// The Lustre mount point.
     pub mount: PathBuf,
 }

@@ -188,9 +188,13 @@ fn archive(context: &Context, item: &Item, action: &Action) -> io::Result<()> {
     let path = archive_path(context, item.fid);
     let temporary = path.with_file_name(format!("{}_tmp", item.fid.file_name()));
     let mut to = File::create(&temporary)?;
-    let copied = copy(context, item, action, &mut from, &mut to)
-        .and_then(|()| to.sync_all())
-        .and_then(|()| fs::rename(&temporary, &path));
+    let copied =
+        copy(context, item, action, &mut from, &mut to).and_then(|()| to.sync_all()).and_then(|()| {
+            if let Some(directory) = &context.options.hold_rename {
+                hold::wait(directory, &item.data);
+            }
+            fs::rename(&temporary, &path)
+        });
     if copied.is_err() {
         let _ = fs::remove_file(&temporary);
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use lustreapi_sys::abi::{HS_ARCHIVED, HS_LOST, HS_NORELEASE, HS_RELEASED};
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_NORELEASE, HS_RELEASED};
 
 /// An MDT cannot forget a request and give its cookie to another one in less time than this. It has to restart
 /// its coordinator, which dispatches at most once a second (`mdt_coordinator`).
@@ -43,6 +43,13 @@ pub struct FileHsmState {
     pub archive_id: u32,
 }
 
+impl FileHsmState {
+    /// Returns whether Lustre believes that the archive has been given the file's present data.
+    pub fn counts_as_archived(self) -> bool {
+        self.flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LoggedRequest {
     None,
@@ -60,6 +67,16 @@ pub enum GuardError {
     #[error("another request has archived the file, and it has been released since")]
     AlreadyArchived,
     #[error(
+        "the file has changed during the request, so its copy may be outdated; the file cannot be released until \
+         `ctool file archive` has archived it again"
+    )]
+    OutdatedCopy,
+    #[error(
+        "the file was changed, archived and released during the request, which may have damaged the new copy; the file \
+         cannot be read until you have checked that copy, and run `lfs hsm_clear --lost`"
+    )]
+    OutdatedReleasedCopy,
+    #[error(
         "the request is for archive {requested}, but the file's archive id is {current}; make a new request"
     )]
     OtherArchive { requested: u32, current: u32 },
@@ -74,6 +91,7 @@ impl GuardError {
             // The daemon does not list a cancelled request as failed.
             Self::AlreadyRestored => libc::ECANCELED,
             Self::AlreadyArchived => libc::EALREADY,
+            Self::OutdatedCopy | Self::OutdatedReleasedCopy => libc::EUCLEAN,
             Self::OtherArchive { .. } => libc::EXDEV,
             Self::Lustre { source, .. } => source.raw_os_error().unwrap_or(libc::EIO),
         }
@@ -119,7 +137,7 @@ pub fn check_archive_id(state: FileHsmState, requested: u32) -> Result<(), Guard
     }
 }
 
-/// Like [`check_archive_id`], but reads the state. Call it before reporting the success of an ARCHIVE.
+/// Like [`check_archive_id`], but reads the state.
 pub fn confirm_archive_id(file: &impl HsmFile, requested: u32) -> Result<(), GuardError> {
     // A deleted file is never restored.
     read_state(file)?.map_or(Ok(()), |state| check_archive_id(state, requested))
@@ -136,6 +154,55 @@ pub fn confirm_archive(file: &impl HsmFile, requested: u32) -> Result<(), GuardE
         return Err(GuardError::AlreadyArchived);
     }
     check_archive_id(state, requested)
+}
+
+/// What the file of an ARCHIVE was like when the request began.
+pub trait ArchiveSource {
+    fn data_version(&self) -> u64;
+
+    /// Returns whether the file is known to have that data version still. This waits for the restore of a released file
+    /// (`ll_ioc_data_version` takes the layout lock).
+    fn has_same_data_version(&self) -> bool;
+
+    /// Returns whether the file is known to have another size or mtime now.
+    fn was_written(&self) -> bool;
+}
+
+/// Like [`confirm_archive`], for a copytool that has no trash. Call it when the copytool ends an ARCHIVE, also with a failure.
+///
+/// Another request may have archived newer data meanwhile, for example because the daemon has lost its store. This request
+/// may then have replaced that copy, or written into it: two `lhsmtool_posix` use the same temporary file (`ct_archive`).
+/// The file would stay archived, so it gets the flag `lost`, which prevents both a release and a restore.
+pub fn confirm_replaced_copy(
+    file: &impl HsmFile,
+    requested: u32,
+    source: &impl ArchiveSource,
+) -> Result<(), GuardError> {
+    let Some(state) = read_state(file)? else { return Ok(()) };
+    check_archive_id(state, requested)?;
+    if !state.counts_as_archived() {
+        return Ok(());
+    }
+
+    // A restore and a migration change the data version too. Here, a false alarm costs only another archive request.
+    if state.flags & HS_RELEASED == 0 {
+        if source.has_same_data_version() {
+            return Ok(());
+        }
+        match prevent_release(file) {
+            Ok(()) => return Err(GuardError::OutdatedCopy),
+            Err(GuardError::Released) => {}
+            Err(error) => return Err(error),
+        }
+    }
+
+    // Here, a false alarm would make the file unreadable, so it takes a second sign of new data.
+    let released_version = file.archived_version().map_err(failed("read the HSM state"))?;
+    if released_version == source.data_version() || !source.was_written() {
+        return Err(GuardError::AlreadyArchived);
+    }
+    file.set_flags(HS_LOST).map_err(failed("mark the file's copy as lost, although it may be outdated"))?;
+    Err(GuardError::OutdatedReleasedCopy)
 }
 
 /// Returns `None` if the file is deleted.
@@ -362,6 +429,54 @@ mod tests {
             let result = confirm_archive(&file(flags, LoggedRequest::Archive), requested);
             assert_eq!(result.err().map(|error| error.errno()), errno, "{flags:#x} {requested}");
         }
+    }
+
+    struct Source {
+        version: u64,
+        /// `None` if the query would wait for a restore.
+        is_current: Option<bool>,
+        was_written: bool,
+    }
+
+    impl ArchiveSource for Source {
+        fn data_version(&self) -> u64 {
+            self.version
+        }
+
+        fn has_same_data_version(&self) -> bool {
+            self.is_current.expect("the data version must not be queried")
+        }
+
+        fn was_written(&self) -> bool {
+            self.was_written
+        }
+    }
+
+    #[test]
+    fn a_copy_that_may_have_replaced_newer_data_is_marked_as_lost() {
+        let (same, older) = (ARCHIVED_VERSION, ARCHIVED_VERSION - 1);
+        for (flags, version, is_current, was_written, errno) in [
+            (0, older, None, true, None),
+            (HS_ARCHIVED | HS_DIRTY, older, None, true, None),
+            (HS_ARCHIVED, older, Some(true), false, None),
+            (HS_ARCHIVED, older, Some(false), false, Some(libc::EUCLEAN)),
+            (RELEASED, same, None, true, Some(libc::EALREADY)),
+            (RELEASED, older, None, false, Some(libc::EALREADY)),
+            (RELEASED, older, None, true, Some(libc::EUCLEAN)),
+        ] {
+            let file = file(flags, LoggedRequest::Archive);
+            let result = confirm_replaced_copy(&file, 1, &Source { version, is_current, was_written });
+            let outcome = (result.err().map(|error| error.errno()), file.flags.get() & HS_LOST != 0);
+            assert_eq!(outcome, (errno, errno == Some(libc::EUCLEAN)), "{flags:#x} {version} {was_written}");
+        }
+    }
+
+    #[test]
+    fn a_release_during_the_check_of_a_copy_leaves_an_unchanged_file_readable() {
+        let file = Model { is_released_meanwhile: true, ..file(HS_ARCHIVED, LoggedRequest::Archive) };
+        let source = Source { version: ARCHIVED_VERSION, is_current: Some(false), was_written: false };
+        assert!(matches!(confirm_replaced_copy(&file, 1, &source), Err(GuardError::AlreadyArchived)));
+        assert_eq!(file.flags.get(), RELEASED);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::table::{
 };
 use crate::views::feed::RequestChange;
 
-/// Why a mover may not continue a known request.
+/// Why a mover may not continue a request.
 #[derive(Debug, thiserror::Error)]
 enum ClaimRejection {
     #[error(
@@ -36,6 +36,12 @@ enum ClaimRejection {
     BeingResubmitted,
     #[error("rejecting a mover's claim to a request: another mover is running it")]
     OtherMover,
+    #[error("rejecting a mover's claim to a request: another request for the same file is running")]
+    FileIsBusy,
+    #[error(
+        "rejecting a mover's claim to an archive request: another one for the same file has overtaken it"
+    )]
+    ArchivedMeanwhile,
 }
 
 impl Coordinator {
@@ -105,9 +111,7 @@ impl Coordinator {
         }
 
         let Request { state, kind, .. } = *self.cx.table.at(handle);
-        // While the mover was disconnected, another request for the file may have started. The two requests
-        // must not run together.
-        if state != State::Running && self.reject_if_file_is_busy(mover, key, kind) {
+        if state != State::Running && self.reject_if_overtaken(mover, key, kind) {
             return false;
         }
 
@@ -177,9 +181,8 @@ impl Coordinator {
             NO_FLAGS
         };
 
-        // If another request for the file is running, the mover must abandon the claimed request. The MDT may
-        // still be waiting for the claimed request, so it is queued.
-        if Kind::of(item.action).is_some_and(|kind| self.reject_if_file_is_busy(mover, key, kind)) {
+        // The MDT may still be waiting for a request that the mover must abandon, so it is queued.
+        if Kind::of(item.action).is_some_and(|kind| self.reject_if_overtaken(mover, key, kind)) {
             self.admit_and_queue(item, origin_flags | MAY_PREDATE_DAEMON, effects);
             return false;
         }
@@ -206,20 +209,26 @@ impl Coordinator {
         );
     }
 
-    /// Rejects and logs a claim if a conflicting request for the same file is running. Such a request can
-    /// have been dispatched after the mover's lease expired. Returns whether the claim is rejected.
+    /// Rejects and logs a claim if a conflicting request for the same file was dispatched while the mover was away.
+    /// Returns whether the claim is rejected.
     ///
     /// The claim of a mover without lease support is not rejected, because that mover cannot be stopped.
-    fn reject_if_file_is_busy(&self, mover: MoverId, key: RequestKey, kind: Kind) -> bool {
-        let is_rejected = self.dispatch.movers.at(mover).has_our_library()
-            && self.cx.table.is_blocked_by_file(key.fid, kind);
-        if is_rejected {
-            tracing::warn!(
-                %key, mover = %self.dispatch.movers.at(mover).id,
-                "rejecting a mover's claim to a request: another request for the same file is running"
-            );
+    fn reject_if_overtaken(&self, mover: MoverId, key: RequestKey, kind: Kind) -> bool {
+        let mover = self.dispatch.movers.at(mover);
+        if !mover.has_our_library() {
+            return false;
         }
-        is_rejected
+
+        let rejection = if self.cx.table.is_blocked_by_file(key.fid, kind) {
+            ClaimRejection::FileIsBusy
+        } else if kind == Kind::Archive && self.mdt.has_other_archive_run(key) {
+            // The mover would replace that request's copy, and may have read an older version of the file.
+            ClaimRejection::ArchivedMeanwhile
+        } else {
+            return false;
+        };
+        tracing::warn!(%key, mover = %mover.id, "{rejection}");
+        true
     }
 
     /// Reports that a connection ends although its peer has not closed it, for example after a timeout. Call it

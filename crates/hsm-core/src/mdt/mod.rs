@@ -223,6 +223,11 @@ impl Mdt {
         self.tombstones.get(&key).is_some()
     }
 
+    /// Returns whether the last ARCHIVE of the request's file that has left a mover is another request.
+    pub(crate) fn has_other_archive_run(&self, key: RequestKey) -> bool {
+        self.recent_changes.last_archive(key.fid).is_some_and(|archive| archive.cookie != key.cookie)
+    }
+
     /// Loads a store record. Returns `false` if the record does not belong to the `mdt` module.
     pub(crate) fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         match name.split_once('/') {

@@ -151,6 +151,37 @@ fn a_claim_waits_for_another_request_of_its_file() {
     }
 }
 
+/// The daemon has lost its store, and so has dispatched the file's next ARCHIVE while the mover was away.
+#[test]
+fn a_claim_to_an_overtaken_archive_is_refused() {
+    for is_known in [true, false] {
+        let mut s = Session::with_mover(config());
+        s.runs(item(Action::Archive, 1, 9, ""));
+        s.done(1, 9, 1, 0);
+        s.pass(1);
+        if is_known {
+            s.lustre(vec![archive(1, "")]);
+        }
+
+        let reply = ehlo_reply(&s.join(2, leased("m1", vec![archive(1, ""), archive(2, "")])), 2).unwrap();
+        assert_eq!(reply.refused, [key(1)], "{is_known}");
+        assert_eq!(s.work(2, ANY), [1], "the refused request must stay in the queue");
+    }
+}
+
+#[test]
+fn an_earlier_archive_of_the_file_does_not_prevent_a_claim() {
+    let mut s = Session::with_mover(config());
+    let second = || item(Action::Archive, 1, 9, "");
+    s.runs(archive(1, ""));
+    s.done(1, 1, 1, 0);
+    s.runs(second());
+    s.disconnect(1);
+    s.pass(601);
+
+    assert_eq!(ehlo_reply(&s.join(2, leased("m0", vec![second()])), 2).unwrap().refused, []);
+}
+
 #[test]
 fn a_claim_to_the_request_of_another_mover_is_refused() {
     let mut s = Session::with_mover(config());

@@ -9,7 +9,7 @@
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::report::MoverReport;
 use coordinatool_mover_link::completion::{LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT};
-use coordinatool_mover_link::guards::{self, MIN_COOKIE_REUSE_TIME};
+use coordinatool_mover_link::guards::{self, ArchiveSource, MIN_COOKIE_REUSE_TIME};
 use coordinatool_sim_common::rng::Rng;
 use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{Call, ClientId};
@@ -43,6 +43,28 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
 /// Returns a report of `coordinatool-mover`, without statistics.
 pub(crate) fn native_report() -> MoverReport {
     MoverReport { keeps_removed_copies: true, ..MoverReport::default() }
+}
+
+/// The file of an ARCHIVE that is about to end.
+struct Source {
+    data_version: u64,
+    is_current: bool,
+    /// The model has no mtimes, so it assumes that every write changes them.
+    was_written: bool,
+}
+
+impl ArchiveSource for Source {
+    fn data_version(&self) -> u64 {
+        self.data_version
+    }
+
+    fn has_same_data_version(&self) -> bool {
+        self.is_current
+    }
+
+    fn was_written(&self) -> bool {
+        self.was_written
+    }
 }
 
 impl World {
@@ -136,6 +158,7 @@ impl World {
 
         self.report.late_writes += u64::from(!is_in_time);
         self.move_data(mover, number, attempt)?;
+        self.guard_replaced_copy(mover, number);
         let since = self.now;
         self.movers[mover]
             .attempts
@@ -184,6 +207,33 @@ impl World {
 
     fn may_have_lost_cookie(&self, attempt: &Attempt) -> bool {
         self.now - attempt.received_at >= MIN_COOKIE_REUSE_TIME.as_nanos() as u64
+    }
+
+    /// Makes the check of our library on an ARCHIVE that has just tried to write its copy, which can fail the attempt.
+    fn guard_replaced_copy(&mut self, mover: usize, number: u64) {
+        let state = &self.movers[mover];
+        let Some(attempt) = state.attempts.get(&number) else { return };
+        let (Action::Archive, Stage::Writing { content }) = (attempt.item.action, attempt.stage) else {
+            return;
+        };
+        let (fid, archive_id, copied) = (attempt.item.fid, attempt.item.archive_id, attempt.data_version);
+        if state.plan.is_native || !self.may_have_lost_cookie(attempt) || !self.is_up(fid) {
+            return;
+        }
+
+        let source = Source {
+            data_version: copied,
+            is_current: self.fs.file(fid).is_some_and(|file| file.data_version == copied),
+            was_written: self.contents.get(&fid).or(self.released.get(&fid)).copied() != content,
+        };
+        let file = self.model_file(state.client, fid);
+        let Err(error) = guards::confirm_replaced_copy(&file, archive_id, &source) else { return };
+
+        if let Some(attempt) = self.movers[mover].attempts.get_mut(&number)
+            && attempt.error == 0
+        {
+            attempt.error = error.errno();
+        }
     }
 
     /// Makes the last check of `coordinatool-mover` on an ARCHIVE, which can fail the attempt.
