@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
 use std::num::NonZeroU64;
 use std::os::fd::AsRawFd;
 
@@ -16,11 +17,11 @@ use crate::real::Hcp;
 pub(crate) struct StatHash(pub NonZeroU64);
 
 impl StatHash {
-    pub(crate) fn of(file: &File) -> Option<Self> {
-        let metadata = file.metadata().ok()?;
+    pub(crate) fn of(file: &File) -> io::Result<Self> {
+        let metadata = file.metadata()?;
         let mut hasher = DefaultHasher::new();
-        (metadata.len(), metadata.modified().ok()?).hash(&mut hasher);
-        NonZeroU64::new(hasher.finish()).map(Self)
+        (metadata.len(), metadata.modified()?).hash(&mut hasher);
+        Ok(Self(NonZeroU64::MIN | hasher.finish()))
     }
 }
 
@@ -69,7 +70,8 @@ impl ArchiveSource for Source<'_> {
         rc == 0 && current.version == self.data_version
     }
 
-    fn was_written(&self) -> bool {
-        self.stat.zip(StatHash::of(self.file)).is_some_and(|(at_begin, now)| at_begin != now)
+    fn was_written(&self) -> io::Result<bool> {
+        let now = StatHash::of(self.file)?;
+        Ok(self.stat.is_some_and(|at_begin| at_begin != now))
     }
 }

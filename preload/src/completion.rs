@@ -8,7 +8,7 @@ use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_eviction, is_unheard, status_of,
 };
-use coordinatool_mover_link::guards::commit_restore;
+use coordinatool_mover_link::guards::{MIN_COOKIE_REUSE_TIME, commit_restore};
 use coordinatool_mover_link::{mirrors, mtime};
 use lustreapi_sys::abi::{self, hsm_extent};
 
@@ -57,9 +57,11 @@ pub(crate) unsafe fn end(
         0 => unsafe { check_success(attempt, hcp) },
         errval => errval,
     };
-    if attempt.action == abi::HSMA_ARCHIVE {
+    let is_archive = attempt.action == abi::HSMA_ARCHIVE;
+    let has_new_copy = is_archive && errval == 0;
+    if is_archive {
         // SAFETY: as above.
-        errval = unsafe { guards::end_archive(attempt, hcp, errval) };
+        errval = unsafe { guards::protect_archived_file(attempt, hcp, errval) };
     }
 
     // The real end sets the times only after its sync, so a power cut would leave the time of the restore on the OSTs.
@@ -91,8 +93,13 @@ pub(crate) unsafe fn end(
         }
     }
 
-    // The release is checked last, because the lease may have been awaited for long.
+    // The file is checked last, or once more, because the lease may have been awaited for long.
+    let checked = clock::now();
     let mut withholding = decide_withholding(attempt, errval);
+    if is_archive && errval == 0 && clock::now().since(checked) >= MIN_COOKIE_REUSE_TIME {
+        // SAFETY: `hcp` comes from the real begin and has not been freed.
+        errval = unsafe { guards::protect_archived_file(attempt, hcp, errval) };
+    }
     if withholding.is_none() && errval == 0 {
         errval = guards::end_restore(attempt, released);
         if is_eviction(errval) && give_back(attempt, TemporaryFault::Evicted) {
@@ -101,7 +108,7 @@ pub(crate) unsafe fn end(
     }
 
     let rc = if let Some(reason) = withholding {
-        if errval == 0 {
+        if errval == 0 || (has_new_copy && attempt.is_stopped()) {
             // SAFETY: `hcp` comes from the real begin and has not been freed.
             unsafe { guards::after_unreported_success(attempt, hcp) };
         }

@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::IntoRawFd;
 
 use coordinatool_hsm_protocol::shim::Level;
+use coordinatool_mover_link::completion::is_eviction;
 use coordinatool_mover_link::guards::{
     self, ArchiveSource, GuardError, HsmFile, MIN_COOKIE_REUSE_TIME, Protection, Release,
 };
@@ -18,6 +19,8 @@ use crate::attempts::Attempt;
 use crate::completion::data_file;
 use crate::real::Hcp;
 use crate::{clock, log};
+
+const MAX_EVICTION_RETRIES: usize = 3;
 
 /// Calls `begin`, unless the file is released. The file cannot be released afterwards. Returns 0 or a negative
 /// errno.
@@ -136,7 +139,7 @@ pub(crate) fn check_archive_id(attempt: &Attempt, file: &File) -> c_int {
 /// # Safety
 ///
 /// `hcp` must be the live action handle of `attempt`.
-pub(crate) unsafe fn end_archive(attempt: &Attempt, hcp: *const Hcp, errval: c_int) -> c_int {
+pub(crate) unsafe fn protect_archived_file(attempt: &Attempt, hcp: *const Hcp, errval: c_int) -> c_int {
     // An action that was begun only to report a failure has written nothing. A quick request skips the check, which saves
     // an RPC. No other request overtakes it, and a change of the archive id during it is the same as one just after its end.
     if attempt.only_reports_failure || !may_have_lost_cookie(attempt) {
@@ -147,9 +150,16 @@ pub(crate) unsafe fn end_archive(attempt: &Attempt, hcp: *const Hcp, errval: c_i
     let Some(file) = (unsafe { data_file(hcp) }) else { return errval };
     // SAFETY: as above.
     let Some(source) = (unsafe { Source::of(attempt, hcp, &file) }) else { return errval };
-    let Err(error) = guards::confirm_replaced_copy(&file, requested_archive_id(attempt), &source) else {
-        return errval;
-    };
+
+    // A host that has hung may have been evicted by the MDT and by the OSTs. Each eviction fails one call.
+    let protect = || guards::protect_replaced_copy(&file, requested_archive_id(attempt), &source);
+    let mut result = protect();
+    for _ in 0..MAX_EVICTION_RETRIES {
+        if result.as_ref().is_err_and(|error| is_eviction(error.errno())) {
+            result = protect();
+        }
+    }
+    let Err(error) = result else { return errval };
 
     let errno = refuse_archive(attempt, &error);
     if errval == 0 { errno } else { errval }

@@ -373,7 +373,7 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
             && let Some(file) = unsafe { completion::data_file(*phcp) }
         {
             attempt.archive_id_errno = guards::check_archive_id(&attempt, &file);
-            attempt.stat = archive_source::StatHash::of(&file);
+            attempt.stat = archive_source::StatHash::of(&file).ok();
         }
         if rc == 0 {
             // SAFETY: the real begin succeeded, so it has stored an action handle in `*phcp`.

@@ -112,7 +112,7 @@ fn errors_are_reported_per_file_and_other_files_continue() {
     assert_eq!(code, 1, "{out}{errors}");
     assert!(out.starts_with("2 files restored (") && out.ends_with("3 failed\n"), "{out}");
     for (path, cause) in [
-        (&names[0], "is lost: its copy is missing from the archive"),
+        (&names[0], "is lost: its copy is missing from the archive, or may be damaged"),
         (&names[2], "is not in a Lustre file system"),
         (&names[3], "No such file or directory"),
     ] {

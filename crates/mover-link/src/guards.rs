@@ -64,11 +64,11 @@ pub enum GuardError {
     Released,
     #[error("another request has restored the file, and users may have changed it since")]
     AlreadyRestored,
-    #[error("another request has archived the file, and it has been released since")]
+    #[error("the file is archived already, and was released during the request")]
     AlreadyArchived,
     #[error(
-        "the file has changed during the request, so its copy may be outdated; the file cannot be released until \
-         `ctool file archive` has archived it again"
+        "the file may have changed during the request, so its copy may be outdated; the file cannot be released until \
+         `ctool file archive` has archived it again. If it was restored meanwhile, check its data first"
     )]
     OutdatedCopy,
     #[error(
@@ -76,6 +76,8 @@ pub enum GuardError {
          cannot be read until you have checked that copy, and run `lfs hsm_clear --lost`"
     )]
     OutdatedReleasedCopy,
+    #[error("the file has got the flag `lost`, so its copy may be damaged")]
+    DistrustedCopy,
     #[error(
         "the request is for archive {requested}, but the file's archive id is {current}; make a new request"
     )]
@@ -91,7 +93,7 @@ impl GuardError {
             // The daemon does not list a cancelled request as failed.
             Self::AlreadyRestored => libc::ECANCELED,
             Self::AlreadyArchived => libc::EALREADY,
-            Self::OutdatedCopy | Self::OutdatedReleasedCopy => libc::EUCLEAN,
+            Self::OutdatedCopy | Self::OutdatedReleasedCopy | Self::DistrustedCopy => libc::EUCLEAN,
             Self::OtherArchive { .. } => libc::EXDEV,
             Self::Lustre { source, .. } => source.raw_os_error().unwrap_or(libc::EIO),
         }
@@ -164,8 +166,8 @@ pub trait ArchiveSource {
     /// (`ll_ioc_data_version` takes the layout lock).
     fn has_same_data_version(&self) -> bool;
 
-    /// Returns whether the file is known to have another size or mtime now.
-    fn was_written(&self) -> bool;
+    /// Returns whether the file has another size or mtime now.
+    fn was_written(&self) -> io::Result<bool>;
 }
 
 /// Like [`confirm_archive`], for a copytool that has no trash. Call it when the copytool ends an ARCHIVE, also with a failure.
@@ -173,7 +175,7 @@ pub trait ArchiveSource {
 /// Another request may have archived newer data meanwhile, for example because the daemon has lost its store. This request
 /// may then have replaced that copy, or written into it: two `lhsmtool_posix` use the same temporary file (`ct_archive`).
 /// The file would stay archived, so it gets the flag `lost`, which prevents both a release and a restore.
-pub fn confirm_replaced_copy(
+pub fn protect_replaced_copy(
     file: &impl HsmFile,
     requested: u32,
     source: &impl ArchiveSource,
@@ -198,7 +200,7 @@ pub fn confirm_replaced_copy(
 
     // Here, a false alarm would make the file unreadable, so it takes a second sign of new data.
     let released_version = file.archived_version().map_err(failed("read the HSM state"))?;
-    if released_version == source.data_version() || !source.was_written() {
+    if released_version == source.data_version() || !source.was_written().map_err(failed("read the mtime"))? {
         return Err(GuardError::AlreadyArchived);
     }
     file.set_flags(HS_LOST).map_err(failed("mark the file's copy as lost, although it may be outdated"))?;
@@ -231,11 +233,13 @@ pub fn current_release(file: &impl HsmFile, requested: u32) -> Result<Release, G
     Ok(release)
 }
 
-/// Fails if the file has been restored since this restore began, even if it has been released again. Call it just
-/// before reporting the success.
+/// Fails if the file has been restored since this restore began, even if it has been released again, or if it has got the
+/// flag `lost`. Call it just before reporting the success.
 pub fn confirm_release(file: &impl HsmFile, at_begin: Release) -> Result<(), GuardError> {
     match read_release(file)? {
         Some((release, _)) if release != at_begin => Err(GuardError::AlreadyRestored),
+        // The MDT tests this flag only until it has sent the request (`mdt_hsm_is_action_compat`).
+        Some((_, state)) if state.flags & HS_LOST != 0 => Err(GuardError::DistrustedCopy),
         // A deleted file has no data to replace.
         Some(_) | None => Ok(()),
     }
@@ -410,6 +414,7 @@ mod tests {
         for (flags, version_at_begin, may_begin, may_succeed) in [
             (RELEASED, ARCHIVED_VERSION, true, true),
             (RELEASED, ARCHIVED_VERSION - 1, true, false),
+            (RELEASED | HS_LOST, ARCHIVED_VERSION, true, false),
             (HS_ARCHIVED, ARCHIVED_VERSION, false, false),
         ] {
             let file = file(flags, LoggedRequest::Other);
@@ -447,8 +452,8 @@ mod tests {
             self.is_current.expect("the data version must not be queried")
         }
 
-        fn was_written(&self) -> bool {
-            self.was_written
+        fn was_written(&self) -> io::Result<bool> {
+            Ok(self.was_written)
         }
     }
 
@@ -465,7 +470,7 @@ mod tests {
             (RELEASED, older, None, true, Some(libc::EUCLEAN)),
         ] {
             let file = file(flags, LoggedRequest::Archive);
-            let result = confirm_replaced_copy(&file, 1, &Source { version, is_current, was_written });
+            let result = protect_replaced_copy(&file, 1, &Source { version, is_current, was_written });
             let outcome = (result.err().map(|error| error.errno()), file.flags.get() & HS_LOST != 0);
             assert_eq!(outcome, (errno, errno == Some(libc::EUCLEAN)), "{flags:#x} {version} {was_written}");
         }
@@ -475,7 +480,7 @@ mod tests {
     fn a_release_during_the_check_of_a_copy_leaves_an_unchanged_file_readable() {
         let file = Model { is_released_meanwhile: true, ..file(HS_ARCHIVED, LoggedRequest::Archive) };
         let source = Source { version: ARCHIVED_VERSION, is_current: Some(false), was_written: false };
-        assert!(matches!(confirm_replaced_copy(&file, 1, &source), Err(GuardError::AlreadyArchived)));
+        assert!(matches!(protect_replaced_copy(&file, 1, &source), Err(GuardError::AlreadyArchived)));
         assert_eq!(file.flags.get(), RELEASED);
     }
 

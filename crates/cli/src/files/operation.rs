@@ -66,14 +66,16 @@ impl FileAction {
 
         let text = match self {
             Self::Archive if has_flag(HS_RELEASED) && has_flag(HS_LOST) => {
-                "is lost: its copy is missing from the archive, and Lustre has no data to archive again"
+                "is lost: its copy is missing or may be damaged, and Lustre has no data to archive again"
             }
             Self::Archive if has_flag(HS_RELEASED) => "is released: restore it before archiving it again",
             Self::Archive if has_flag(HS_NOARCHIVE) => {
                 "has the noarchive flag; clear it with `lfs hsm_clear --noarchive`"
             }
 
-            Self::Restore if has_flag(HS_LOST) => "is lost: its copy is missing from the archive",
+            Self::Restore if has_flag(HS_LOST) => {
+                "is lost: its copy is missing from the archive, or may be damaged"
+            }
             // The caller does not restore a file that is online, so this file is released.
             Self::Restore if !has_flag(HS_ARCHIVED) => "is released, but has no complete copy in the archive",
 

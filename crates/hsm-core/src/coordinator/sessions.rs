@@ -41,7 +41,7 @@ enum ClaimRejection {
     #[error(
         "rejecting a mover's claim to an archive request: another one for the same file has overtaken it"
     )]
-    ArchivedMeanwhile,
+    Overtaken,
 }
 
 impl Coordinator {
@@ -222,8 +222,8 @@ impl Coordinator {
         let rejection = if self.cx.table.is_blocked_by_file(key.fid, kind) {
             ClaimRejection::FileIsBusy
         } else if kind == Kind::Archive && self.mdt.has_other_archive_run(key) {
-            // The mover would replace that request's copy, and may have read an older version of the file.
-            ClaimRejection::ArchivedMeanwhile
+            // That request may have made a copy, which this mover would replace with an older version of the file.
+            ClaimRejection::Overtaken
         } else {
             return false;
         };

@@ -300,7 +300,7 @@ impl World {
         match attempt.stage {
             Stage::Checked => {}
             Stage::Writing { .. } => return self.write_step(mover, number, &attempt),
-            Stage::Ending { since } => return self.end_write(mover, number, since),
+            Stage::Ending { since, content } => return self.end_write(mover, number, since, content),
         }
 
         let incarnation = state.incarnation;

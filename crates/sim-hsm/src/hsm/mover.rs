@@ -44,7 +44,7 @@ pub enum Stage {
     /// The attempt will change the archive without a further check. An ARCHIVE has read `content`.
     Writing { content: Option<u64> },
     /// The write has ended at this time, and its result is not reported yet.
-    Ending { since: u64 },
+    Ending { since: u64, content: Option<u64> },
 }
 
 /// One thread of the copytool.

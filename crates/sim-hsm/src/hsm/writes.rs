@@ -6,15 +6,18 @@
 //!
 //! This module has its own random number stream.
 
+use std::io;
+
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::report::MoverReport;
 use coordinatool_mover_link::completion::{LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT};
-use coordinatool_mover_link::guards::{self, ArchiveSource, MIN_COOKIE_REUSE_TIME};
+use coordinatool_mover_link::guards::{self, ArchiveSource, GuardError, MIN_COOKIE_REUSE_TIME};
 use coordinatool_sim_common::rng::Rng;
 use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{Call, ClientId};
 use lustreapi_sys::Fid;
 
+use super::Check;
 use super::cold_copies::has_cold_copies;
 use super::mover::{Attempt, Stage};
 use super::scenario::{OnCancel, SECOND, Scenario};
@@ -62,8 +65,8 @@ impl ArchiveSource for Source {
         self.is_current
     }
 
-    fn was_written(&self) -> bool {
-        self.was_written
+    fn was_written(&self) -> io::Result<bool> {
+        Ok(self.was_written)
     }
 }
 
@@ -158,18 +161,25 @@ impl World {
 
         self.report.late_writes += u64::from(!is_in_time);
         self.move_data(mover, number, attempt)?;
-        self.guard_replaced_copy(mover, number);
+        let Stage::Writing { content } = attempt.stage else { unreachable!("only a write has this step") };
+        self.guard_replaced_copy(mover, number, content)?;
         let since = self.now;
         self.movers[mover]
             .attempts
             .entry(number)
-            .and_modify(|attempt| attempt.stage = Stage::Ending { since });
-        self.end_write(mover, number, since)
+            .and_modify(|attempt| attempt.stage = Stage::Ending { since, content });
+        self.end_write(mover, number, since, content)
     }
 
     /// Completes an attempt whose write has ended at the time `since`, as `llapi_hsm_action_end` of our library
     /// does.
-    pub(super) fn end_write(&mut self, mover: usize, number: u64, since: u64) -> Result {
+    pub(super) fn end_write(
+        &mut self,
+        mover: usize,
+        number: u64,
+        since: u64,
+        content: Option<u64>,
+    ) -> Result {
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number).cloned() else { return Ok(()) };
         let (client, is_native) = (state.client, state.plan.is_native);
@@ -183,10 +193,15 @@ impl World {
             return Ok(());
         }
         self.record_if_assignment_is_lost(&attempt);
+        if has_succeeded && self.now - since >= MIN_COOKIE_REUSE_TIME.as_nanos() as u64 {
+            self.guard_replaced_copy(mover, number, content)?;
+        }
 
         // Without a lease, a success is still reported, but a failure is not.
         if attempt.dead || (!has_lease && !has_succeeded) {
-            if has_succeeded && !is_native {
+            // Only the library's own check gives these errors.
+            let has_written = has_succeeded || [libc::EUCLEAN, libc::EALREADY].contains(&attempt.error);
+            if has_written && !is_native {
                 self.distrust_copy(client, &attempt);
             }
             return self.abandon(mover, number);
@@ -209,31 +224,36 @@ impl World {
         self.now - attempt.received_at >= MIN_COOKIE_REUSE_TIME.as_nanos() as u64
     }
 
-    /// Makes the check of our library on an ARCHIVE that has just tried to write its copy, which can fail the attempt.
-    fn guard_replaced_copy(&mut self, mover: usize, number: u64) {
+    /// Makes the check of our library on an ARCHIVE that has tried to write `content`, which can fail the attempt.
+    fn guard_replaced_copy(&mut self, mover: usize, number: u64, content: Option<u64>) -> Result {
         let state = &self.movers[mover];
-        let Some(attempt) = state.attempts.get(&number) else { return };
-        let (Action::Archive, Stage::Writing { content }) = (attempt.item.action, attempt.stage) else {
-            return;
-        };
+        let Some(attempt) = state.attempts.get(&number) else { return Ok(()) };
         let (fid, archive_id, copied) = (attempt.item.fid, attempt.item.archive_id, attempt.data_version);
-        if state.plan.is_native || !self.may_have_lost_cookie(attempt) || !self.is_up(fid) {
-            return;
+        let is_archive = attempt.item.action == Action::Archive;
+        if !is_archive || state.plan.is_native || !self.may_have_lost_cookie(attempt) || !self.is_up(fid) {
+            return Ok(());
         }
 
+        let is_known_to_daemon = attempt.boot >= self.known_since();
         let source = Source {
             data_version: copied,
             is_current: self.fs.file(fid).is_some_and(|file| file.data_version == copied),
             was_written: self.contents.get(&fid).or(self.released.get(&fid)).copied() != content,
         };
         let file = self.model_file(state.client, fid);
-        let Err(error) = guards::confirm_replaced_copy(&file, archive_id, &source) else { return };
+        let Err(error) = guards::protect_replaced_copy(&file, archive_id, &source) else { return Ok(()) };
+        if matches!(error, GuardError::OutdatedReleasedCopy) && is_known_to_daemon {
+            return Err(
+                Check::NoFalseLoss.violated(format!("mover{mover} marks the released file {fid} as lost"))
+            );
+        }
 
         if let Some(attempt) = self.movers[mover].attempts.get_mut(&number)
             && attempt.error == 0
         {
             attempt.error = error.errno();
         }
+        Ok(())
     }
 
     /// Makes the last check of `coordinatool-mover` on an ARCHIVE, which can fail the attempt.
