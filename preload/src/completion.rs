@@ -8,7 +8,7 @@ use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_eviction, is_unheard, status_of,
 };
-use coordinatool_mover_link::guards::{MIN_COOKIE_REUSE_TIME, commit_restore};
+use coordinatool_mover_link::guards::{LastWrite, MIN_COOKIE_REUSE_TIME, commit_restore};
 use coordinatool_mover_link::{mirrors, mtime};
 use lustreapi_sys::abi::{self, hsm_extent};
 
@@ -51,6 +51,7 @@ pub(crate) unsafe fn end(
         _ => false,
     };
 
+    let last_write = if errval == 0 { LastWrite::Now } else { LastWrite::Unknown };
     let mut errval = match errval {
         0 if has_wrong_size => libc::EBADMSG,
         // SAFETY: `hcp` comes from the real begin and has not been freed.
@@ -61,7 +62,7 @@ pub(crate) unsafe fn end(
     let has_new_copy = is_archive && errval == 0;
     if is_archive {
         // SAFETY: as above.
-        errval = unsafe { guards::protect_archived_file(attempt, hcp, errval) };
+        errval = unsafe { guards::protect_archived_file(attempt, hcp, errval, last_write) };
     }
 
     // The real end sets the times only after its sync, so a power cut would leave the time of the restore on the OSTs.
@@ -98,7 +99,7 @@ pub(crate) unsafe fn end(
     let mut withholding = decide_withholding(attempt, errval);
     if is_archive && errval == 0 && clock::now().since(checked) >= MIN_COOKIE_REUSE_TIME {
         // SAFETY: `hcp` comes from the real begin and has not been freed.
-        errval = unsafe { guards::protect_archived_file(attempt, hcp, errval) };
+        errval = unsafe { guards::protect_archived_file(attempt, hcp, errval, LastWrite::Unknown) };
     }
     if withholding.is_none() && errval == 0 {
         errval = guards::end_restore(attempt, released);

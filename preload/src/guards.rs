@@ -8,7 +8,7 @@ use std::os::fd::IntoRawFd;
 use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::completion::is_eviction;
 use coordinatool_mover_link::guards::{
-    self, ArchiveSource, GuardError, HsmFile, MIN_COOKIE_REUSE_TIME, Protection, Release,
+    self, ArchiveSource, GuardError, HsmFile, LastWrite, MIN_COOKIE_REUSE_TIME, Protection, Release,
 };
 use coordinatool_mover_link::hsm_file::{LeaseRequest, layout_generation_would_wrap, set_lease};
 use coordinatool_mover_link::mtime;
@@ -139,7 +139,12 @@ pub(crate) fn check_archive_id(attempt: &Attempt, file: &File) -> c_int {
 /// # Safety
 ///
 /// `hcp` must be the live action handle of `attempt`.
-pub(crate) unsafe fn protect_archived_file(attempt: &Attempt, hcp: *const Hcp, errval: c_int) -> c_int {
+pub(crate) unsafe fn protect_archived_file(
+    attempt: &Attempt,
+    hcp: *const Hcp,
+    errval: c_int,
+    last_write: LastWrite,
+) -> c_int {
     // An action that was begun only to report a failure has written nothing. A quick request skips the check, which saves
     // an RPC. No other request overtakes it, and a change of the archive id during it is the same as one just after its end.
     if attempt.only_reports_failure || !may_have_lost_cookie(attempt) {
@@ -152,7 +157,7 @@ pub(crate) unsafe fn protect_archived_file(attempt: &Attempt, hcp: *const Hcp, e
     let Some(source) = (unsafe { Source::of(attempt, hcp, &file) }) else { return errval };
 
     // A host that has hung may have been evicted by the MDT and by the OSTs. Each eviction fails one call.
-    let protect = || guards::protect_replaced_copy(&file, requested_archive_id(attempt), &source);
+    let protect = || guards::protect_replaced_copy(&file, requested_archive_id(attempt), &source, last_write);
     let mut result = protect();
     for _ in 0..MAX_EVICTION_RETRIES {
         if result.as_ref().is_err_and(|error| is_eviction(error.errno())) {

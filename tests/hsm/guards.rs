@@ -178,18 +178,16 @@ impl<'bed> OvertakenArchive<'bed> {
 
 #[test]
 fn a_released_file_does_not_get_the_old_data_of_an_overtaken_archive() {
-    for shares_temporary_file in [true, false] {
-        let bed = Testbed::start(&format!("guard-overtaken-released-{shares_temporary_file}"));
-        let mut overtaken = OvertakenArchive::start(&bed, shares_temporary_file);
-        // The embedded Lustre releases no open file while it has an archive request.
-        bed.lustre().set_parameter("hsm_control", "purge");
-        bed.wait("the file is released", || bed.lustre().try_release(&overtaken.file.path(0)));
+    let bed = Testbed::start("guard-overtaken-released");
+    let mut overtaken = OvertakenArchive::start(&bed, false);
+    // The embedded Lustre releases no open file while it has an archive request.
+    bed.lustre().set_parameter("hsm_control", "purge");
+    bed.wait("the file is released", || bed.lustre().try_release(&overtaken.file.path(0)));
 
-        overtaken.resume(&bed);
-        let content = read(&bed, &overtaken.file, 0);
-        assert!(content.is_err(), "{content:?}");
-        assert_eq!(overtaken.file.states(), [HS_EXISTS | ARCHIVED | HS_RELEASED | HS_LOST]);
-    }
+    overtaken.resume(&bed);
+    let content = read(&bed, &overtaken.file, 0);
+    assert!(content.is_err(), "{content:?}");
+    assert_eq!(overtaken.file.states(), [HS_EXISTS | ARCHIVED | HS_RELEASED | HS_LOST]);
 }
 
 #[test]

@@ -76,6 +76,11 @@ pub enum GuardError {
          cannot be read until you have checked that copy, and run `lfs hsm_clear --lost`"
     )]
     OutdatedReleasedCopy,
+    #[error(
+        "the file was changed, archived and released during the request, which may have damaged the new copy; check \
+         that copy"
+    )]
+    DoubtfulReleasedCopy,
     #[error("the file has got the flag `lost`, so its copy may be damaged")]
     DistrustedCopy,
     #[error(
@@ -93,7 +98,10 @@ impl GuardError {
             // The daemon does not list a cancelled request as failed.
             Self::AlreadyRestored => libc::ECANCELED,
             Self::AlreadyArchived => libc::EALREADY,
-            Self::OutdatedCopy | Self::OutdatedReleasedCopy | Self::DistrustedCopy => libc::EUCLEAN,
+            Self::OutdatedCopy
+            | Self::OutdatedReleasedCopy
+            | Self::DoubtfulReleasedCopy
+            | Self::DistrustedCopy => libc::EUCLEAN,
             Self::OtherArchive { .. } => libc::EXDEV,
             Self::Lustre { source, .. } => source.raw_os_error().unwrap_or(libc::EIO),
         }
@@ -170,6 +178,15 @@ pub trait ArchiveSource {
     fn was_written(&self) -> io::Result<bool>;
 }
 
+/// When a copytool has last written to a file's copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LastWrite {
+    /// It has just succeeded.
+    Now,
+    /// It has failed, or has waited since its success.
+    Unknown,
+}
+
 /// Like [`confirm_archive`], for a copytool that has no trash. Call it when the copytool ends an ARCHIVE, also with a failure.
 ///
 /// Another request may have archived newer data meanwhile, for example because the daemon has lost its store. This request
@@ -179,6 +196,7 @@ pub fn protect_replaced_copy(
     file: &impl HsmFile,
     requested: u32,
     source: &impl ArchiveSource,
+    last_write: LastWrite,
 ) -> Result<(), GuardError> {
     let Some(state) = read_state(file)? else { return Ok(()) };
     check_archive_id(state, requested)?;
@@ -198,10 +216,13 @@ pub fn protect_replaced_copy(
         }
     }
 
-    // Here, a false alarm would make the file unreadable, so it takes a second sign of new data.
+    // Here, a false alarm would make the file unreadable, so it takes a second sign of new data, and a late write.
     let released_version = file.archived_version().map_err(failed("read the HSM state"))?;
     if released_version == source.data_version() || !source.was_written().map_err(failed("read the mtime"))? {
         return Err(GuardError::AlreadyArchived);
+    }
+    if last_write == LastWrite::Unknown {
+        return Err(GuardError::DoubtfulReleasedCopy);
     }
     file.set_flags(HS_LOST).map_err(failed("mark the file's copy as lost, although it may be outdated"))?;
     Err(GuardError::OutdatedReleasedCopy)
@@ -470,9 +491,20 @@ mod tests {
             (RELEASED, older, None, true, Some(libc::EUCLEAN)),
         ] {
             let file = file(flags, LoggedRequest::Archive);
-            let result = protect_replaced_copy(&file, 1, &Source { version, is_current, was_written });
+            let result =
+                protect_replaced_copy(&file, 1, &Source { version, is_current, was_written }, LastWrite::Now);
             let outcome = (result.err().map(|error| error.errno()), file.flags.get() & HS_LOST != 0);
             assert_eq!(outcome, (errno, errno == Some(libc::EUCLEAN)), "{flags:#x} {version} {was_written}");
+        }
+    }
+
+    #[test]
+    fn a_copytool_that_may_not_have_written_prevents_a_release_but_no_restore() {
+        for (before, after) in [(HS_ARCHIVED, HS_ARCHIVED | HS_LOST), (RELEASED, RELEASED)] {
+            let file = file(before, LoggedRequest::Archive);
+            let source = Source { version: ARCHIVED_VERSION - 1, is_current: Some(false), was_written: true };
+            let error = protect_replaced_copy(&file, 1, &source, LastWrite::Unknown).unwrap_err();
+            assert_eq!((error.errno(), file.flags.get()), (libc::EUCLEAN, after));
         }
     }
 
@@ -480,7 +512,8 @@ mod tests {
     fn a_release_during_the_check_of_a_copy_leaves_an_unchanged_file_readable() {
         let file = Model { is_released_meanwhile: true, ..file(HS_ARCHIVED, LoggedRequest::Archive) };
         let source = Source { version: ARCHIVED_VERSION, is_current: Some(false), was_written: false };
-        assert!(matches!(protect_replaced_copy(&file, 1, &source), Err(GuardError::AlreadyArchived)));
+        let result = protect_replaced_copy(&file, 1, &source, LastWrite::Now);
+        assert!(matches!(result, Err(GuardError::AlreadyArchived)));
         assert_eq!(file.flags.get(), RELEASED);
     }
 

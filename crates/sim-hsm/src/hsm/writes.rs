@@ -11,7 +11,7 @@ use std::io;
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::report::MoverReport;
 use coordinatool_mover_link::completion::{LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT};
-use coordinatool_mover_link::guards::{self, ArchiveSource, GuardError, MIN_COOKIE_REUSE_TIME};
+use coordinatool_mover_link::guards::{self, ArchiveSource, GuardError, LastWrite, MIN_COOKIE_REUSE_TIME};
 use coordinatool_sim_common::rng::Rng;
 use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{Call, ClientId};
@@ -234,15 +234,20 @@ impl World {
             return Ok(());
         }
 
-        let is_known_to_daemon = attempt.boot >= self.known_since();
+        let has_just_succeeded = attempt.error == 0 && matches!(attempt.stage, Stage::Writing { .. });
+        let last_write = if has_just_succeeded { LastWrite::Now } else { LastWrite::Unknown };
         let source = Source {
             data_version: copied,
             is_current: self.fs.file(fid).is_some_and(|file| file.data_version == copied),
             was_written: self.contents.get(&fid).or(self.released.get(&fid)).copied() != content,
         };
         let file = self.model_file(state.client, fid);
-        let Err(error) = guards::protect_replaced_copy(&file, archive_id, &source) else { return Ok(()) };
-        if matches!(error, GuardError::OutdatedReleasedCopy) && is_known_to_daemon {
+        let Err(error) = guards::protect_replaced_copy(&file, archive_id, &source, last_write) else {
+            return Ok(());
+        };
+
+        // A file whose copy was really destroyed has left `released`.
+        if matches!(error, GuardError::OutdatedReleasedCopy) && self.released.contains_key(&fid) {
             return Err(
                 Check::NoFalseLoss.violated(format!("mover{mover} marks the released file {fid} as lost"))
             );
