@@ -247,8 +247,8 @@ pub(crate) unsafe fn after_unreported_success(attempt: &Attempt, hcp: *const Hcp
     }
     let result = match open(attempt) {
         Ok(None) => return,
-        // SAFETY: the caller passes a live action.
         Ok(Some(file))
+            // SAFETY: the caller passes a live action.
             if attempt.action == abi::HSMA_ARCHIVE && unsafe { is_unchanged(attempt, hcp, &file) } =>
         {
             return;
