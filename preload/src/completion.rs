@@ -8,7 +8,7 @@ use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_eviction, is_unheard, status_of,
 };
-use coordinatool_mover_link::guards::{LastWrite, MIN_COOKIE_REUSE_TIME, commit_restore};
+use coordinatool_mover_link::guards::{LastWrite, MIN_COOKIE_REUSE_TIME};
 use coordinatool_mover_link::{mirrors, mtime};
 use lustreapi_sys::abi::{self, hsm_extent};
 
@@ -18,7 +18,8 @@ use crate::real::Hcp;
 use crate::record::{Kind, Record};
 use crate::restore_size::{self, Mismatch};
 use crate::{
-    archive_error, archive_size, clock, guards, log, probe, real, record, restore_outage, restore_progress,
+    archive_error, archive_size, clock, guards, log, probe, real, record, restore_commit, restore_outage,
+    restore_progress,
 };
 
 /// A cookie that matches no request. MDTs count cookies up from the current Unix time in seconds.
@@ -51,19 +52,10 @@ pub(crate) unsafe fn end(
         _ => false,
     };
 
-    let last_write = if errval == 0 { LastWrite::Now } else { LastWrite::Unknown };
-    let mut errval = match errval {
-        0 if has_wrong_size => libc::EBADMSG,
-        // SAFETY: `hcp` comes from the real begin and has not been freed.
-        0 => unsafe { check_success(attempt, hcp) },
-        errval => errval,
-    };
     let is_archive = attempt.action == abi::HSMA_ARCHIVE;
-    let has_new_copy = is_archive && errval == 0;
-    if is_archive {
-        // SAFETY: as above.
-        errval = unsafe { guards::protect_archived_file(attempt, hcp, errval, last_write) };
-    }
+    let errval = if has_wrong_size { libc::EBADMSG } else { errval };
+    // SAFETY: `hcp` comes from the real begin and has not been freed.
+    let CheckedResult { mut errval, has_new_copy } = unsafe { check_result(attempt, hcp, errval) };
 
     // The real end sets the times only after its sync, so a power cut would leave the time of the restore on the OSTs.
     if let (Ok(Some(released)), Some(volatile), 0) = (&released, &volatile, errval)
@@ -118,7 +110,8 @@ pub(crate) unsafe fn end(
         let rc = call_real(0, if errval == 0 { libc::ESTALE } else { errval });
         report_withheld(attempt, reason, errval, rc)
     } else {
-        let rc = call_real(hp_flags, archive_error::for_mdt(attempt, errval));
+        let reported_at = clock::now();
+        let mut rc = call_real(hp_flags, archive_error::for_mdt(attempt, errval));
         // SAFETY: `phcp` is valid, as above. The real end sets it to null when it frees the handle.
         if rc == -libc::EINVAL && unsafe { *phcp } == hcp && !hcp.is_null() {
             // The handle is still alive, so the copytool can call end again.
@@ -126,10 +119,8 @@ pub(crate) unsafe fn end(
             return rc;
         }
 
-        // If the real end cannot sync a restore or set its times, it reports that failure to the MDT, but returns 0
-        // (`llapi_hsm_action_end`).
-        if is_restored && errval == 0 && rc == 0 && !guards::is_restored(attempt, volatile.as_ref()) {
-            errval = libc::EIO;
+        if is_restored && errval == 0 {
+            (errval, rc) = restore_commit::finish(attempt, volatile.as_ref(), reported_at, rc);
         }
         report_ended(attempt, errval, rc);
         rc
@@ -139,16 +130,34 @@ pub(crate) unsafe fn end(
         end_remove(attempt, errval);
     }
     handle.drive_connection(NameLookup::Deferred);
-
-    if let (Some(volatile), 0, 0) = (&volatile, errval, rc)
-        && let Err(error) = commit_restore(volatile)
-    {
-        log::line(
-            Level::Warn,
-            &format!("restored {}, but cannot make the MDT commit that at once: {error}", key.fid),
-        );
-    }
     if has_wrong_size { -libc::EBADMSG } else { rc }
+}
+
+struct CheckedResult {
+    /// 0, or the errno to report.
+    errval: c_int,
+    /// The copytool has stored a complete copy, even if that must not be reported.
+    has_new_copy: bool,
+}
+
+/// Checks the result that a copytool has reported, and protects the file of an archive that was overtaken.
+///
+/// # Safety
+///
+/// `hcp` must be the live action handle of `attempt`.
+unsafe fn check_result(attempt: &Attempt, hcp: *const Hcp, reported: c_int) -> CheckedResult {
+    // SAFETY: the caller passes a live action.
+    let errval = if reported == 0 { unsafe { check_success(attempt, hcp) } } else { reported };
+    if attempt.action != abi::HSMA_ARCHIVE {
+        return CheckedResult { errval, has_new_copy: false };
+    }
+
+    let last_write = if reported == 0 { LastWrite::Now } else { LastWrite::Unknown };
+    CheckedResult {
+        // SAFETY: as above.
+        errval: unsafe { guards::protect_archived_file(attempt, hcp, errval, last_write) },
+        has_new_copy: errval == 0,
+    }
 }
 
 /// Returns 0 if the success that a copytool has reported is valid, or else the errno to report in its place.
@@ -421,7 +430,7 @@ fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int
 /// If the lease cannot be renewed in time, a success is still reported, because the work is done and the MDT
 /// accepts only one completion. A failure is withheld, because it would abort the attempt of the mover that
 /// now has the request.
-fn stop_if_not_assigned(attempt: &Attempt, errval: c_int) -> bool {
+pub(crate) fn stop_if_not_assigned(attempt: &Attempt, errval: c_int) -> bool {
     let Attempt { key, handle, .. } = *attempt;
     handle.drive_connection(NameLookup::Deferred);
     if attempt.is_stopped() {

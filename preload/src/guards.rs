@@ -160,9 +160,10 @@ pub(crate) unsafe fn protect_archived_file(
     let protect = || guards::protect_replaced_copy(&file, requested_archive_id(attempt), &source, last_write);
     let mut result = protect();
     for _ in 0..MAX_EVICTION_RETRIES {
-        if result.as_ref().is_err_and(|error| is_eviction(error.errno())) {
-            result = protect();
+        if !result.as_ref().is_err_and(|error| is_eviction(error.errno())) {
+            break;
         }
+        result = protect();
     }
     let Err(error) = result else { return errval };
 
@@ -197,7 +198,7 @@ pub(crate) fn begin_restore(attempt: &Attempt) -> Result<Release, c_int> {
 /// This closes the file, because Lustre before 2.15 cannot release an open file.
 pub(crate) fn end_restore(attempt: &Attempt, file: io::Result<Option<File>>) -> c_int {
     let result = match file {
-        Ok(Some(file)) => guards::confirm_release(&file, attempt.release),
+        Ok(Some(file)) => guards::confirm_trusted_release(&file, attempt.release),
         Ok(None) => Ok(()),
         Err(source) => Err(GuardError::Lustre { operation: "open the file", source }),
     };
@@ -282,5 +283,12 @@ pub(crate) unsafe fn after_unreported_success(attempt: &Attempt, hcp: *const Hcp
 /// `hcp` must be a live archive action from the real begin.
 unsafe fn is_unchanged(attempt: &Attempt, hcp: *const Hcp, file: &File) -> bool {
     // SAFETY: the caller passes a live action.
-    unsafe { Source::of(attempt, hcp, file) }.is_some_and(|source| source.has_same_data_version())
+    let Some(source) = (unsafe { Source::of(attempt, hcp, file) }) else { return false };
+
+    // The query of a released file's data version would wait for its restore, which may need this very thread.
+    if file.flags().is_ok_and(|flags| flags & abi::HS_RELEASED != 0) {
+        file.archived_version().is_ok_and(|version| version == source.data_version())
+    } else {
+        source.has_same_data_version()
+    }
 }

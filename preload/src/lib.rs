@@ -32,6 +32,7 @@ mod memory;
 mod probe;
 mod real;
 mod record;
+mod restore_commit;
 mod restore_layout;
 mod restore_outage;
 mod restore_size;
@@ -48,6 +49,7 @@ use coordinatool_mover_link::completion::LEASE_WAIT_TIMEOUT;
 use coordinatool_mover_link::guards::Release;
 use engine::{BlockingTask, Engine, NameLookup};
 use handle::Handle;
+use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{self, hsm_action_item, hsm_action_list, hsm_extent, hsm_progress, lu_fid};
 use lustreapi_sys::ioctl;
 use real::{Ct, Hcp};
@@ -503,11 +505,16 @@ fn confirm_assignment(attempt: &Attempt) -> bool {
 fn restore_progress(attempt: &Attempt, extent: hsm_extent, hp_flags: c_int) -> c_int {
     // Use the file's own FID. The first progress report with the volatile file's FID would permanently bind
     // the restore to this mover (Lustre mdt_coordinator.c), and no other mover could finish it.
+    report_progress_of(attempt.key.fid, attempt, extent, hp_flags as u16)
+}
+
+/// Returns 0 or a negative errno.
+fn report_progress_of(fid: Fid, attempt: &Attempt, extent: hsm_extent, hp_flags: u16) -> c_int {
     let progress = hsm_progress {
-        hp_fid: lu_fid::from(attempt.key.fid),
+        hp_fid: lu_fid::from(fid),
         hp_cookie: attempt.key.cookie,
         hp_extent: extent,
-        hp_flags: hp_flags as u16,
+        hp_flags,
         ..hsm_progress::default()
     };
     // SAFETY: the argument of this request is a struct hsm_progress.

@@ -10,7 +10,7 @@ use lustreapi_sys::abi::HS_RELEASED;
 
 /// A slow `coordinatool-mover` needs eight seconds for this.
 pub(crate) const OLD_CONTENT: [u8; 8192] = [b'o'; 8192];
-const NEW_CONTENT: [u8; 8192] = [b'n'; 8192];
+pub(crate) const NEW_CONTENT: [u8; 8192] = [b'n'; 8192];
 
 /// Needs a daemon and a mover.
 pub(crate) fn released_file(bed: &Testbed) -> FileSet<'_> {

@@ -8,9 +8,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use coordinatool_mover_link::guards::MIN_COOKIE_REUSE_TIME;
 use harness::native_mover::{archive, native};
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
-use lustreapi_sys::abi::HS_DIRTY;
+use lustreapi_sys::abi::{HS_DIRTY, HS_RELEASED};
 
-use crate::cancelled_restores::{OLD_CONTENT, released_file};
+use crate::cancelled_restores::{NEW_CONTENT, OLD_CONTENT, released_file};
 
 /// Each call is faulty while the file `$FAULT` exists, and then appends a byte to that file.
 const PRELUDE: &str = r#"
@@ -189,6 +189,60 @@ fn the_library_repeats_a_restore_whose_volatile_file_was_replayed() {
 #[test]
 fn the_mover_repeats_a_restore_whose_volatile_file_was_replayed() {
     restore_is_repeated_after_a_replay("replayed-mover", |bed| native(bed, "mover"));
+}
+
+/// The commit of a restore waits while its MDT is away.
+const BLOCKED_COMMIT: &str = r#"
+    int fchmod(int fd, mode_t mode)
+    {
+        char link[32], path[4096] = "";
+        sprintf(link, "/proc/self/fd/%d", fd);
+        if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, ":VOLATILE") && count_fault())
+            while (!access(getenv("FAULT"), F_OK))
+                usleep(10000);
+        return syscall(SYS_fchmod, fd, mode);
+    }
+    "#;
+
+fn write_survives_a_crash_before_the_commit(name: &str, mover: impl Fn(&Testbed) -> MoverSettings) {
+    let mut bed = Testbed::start(name);
+    let fault = Fault::preload(&mut bed, BLOCKED_COMMIT);
+    let daemon = Daemon::start(&bed, &Settings::new());
+    let _mover = mover(&bed).start(&bed);
+    let file = released_file(&bed);
+
+    fault.begin();
+    assert_eq!(bed.lustre().read(&file.path(0)).finish().unwrap(), OLD_CONTENT);
+    bed.wait("the mover commits the restore", || fault.affected_calls() > 0);
+    fs::write(file.path(0), NEW_CONTENT).unwrap();
+    bed.wait("the file is dirty", || file.states()[0] & HS_DIRTY != 0);
+
+    bed.lustre().crash_in_restore(0);
+    assert_ne!(file.states()[0] & HS_RELEASED, 0);
+    std::thread::sleep(MIN_COOKIE_REUSE_TIME);
+    fault.end();
+
+    assert_eq!(bed.lustre().read(&file.path(0)).finish().unwrap(), NEW_CONTENT);
+    daemon.wait_known(0);
+    assert_eq!(bed.api_status()["alerts"], harness::json!([]));
+
+    // The archive gets the new data before the file can be released.
+    assert_ne!(file.states()[0] & HS_DIRTY, 0);
+    assert!(!bed.lustre().try_release(&file.path(0)));
+    file.archive(&Request::default());
+    file.wait_ended();
+    file.release();
+    assert_eq!(bed.lustre().read(&file.path(0)).finish().unwrap(), NEW_CONTENT);
+}
+
+#[test]
+fn the_library_keeps_a_write_if_the_mdt_crashes_before_it_commits_the_restore() {
+    write_survives_a_crash_before_the_commit("undone-library", |bed| MoverSettings::new(bed, "mover", 1));
+}
+
+#[test]
+fn the_mover_keeps_a_write_if_the_mdt_crashes_before_it_commits_the_restore() {
+    write_survives_a_crash_before_the_commit("undone-mover", |bed| native(bed, "mover"));
 }
 
 /// Writes the mtime of the first synced volatile file to the file `$FAULT`. That mtime survives a power cut.

@@ -33,6 +33,8 @@ pub enum Command {
     ParamFiles,
     /// Stops an MDT. Calls to it block until it starts again.
     StopMdt { index: u32 },
+    /// Stops an MDT, and undoes its last successful restore, as a crash before that restore's commit does.
+    CrashInRestore { index: u32 },
     /// Starts an MDT.
     StartMdt { index: u32 },
     /// Places new files below a directory (the first descriptor) on this MDT.

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use lustreapi_sys::Fid;
-use lustreapi_sys::abi::{LUSTRE_VOLATILE_HDR, hsm_copy, hsm_extent, hsm_progress};
+use lustreapi_sys::abi::{HP_FLAG_COMPLETED, LUSTRE_VOLATILE_HDR, hsm_copy, hsm_extent, hsm_progress};
 use lustreapi_sys::xattr::{default_plain_layout, layout_for_new_file};
 use rustix::fs::{AtFlags, Mode, OFlags, Statx, openat};
 use rustix::io::Errno;
@@ -65,6 +65,14 @@ pub fn end_restore(mount: &Mount, item: &ActionItem, volatile: &Volatile) -> io:
     copy.hc_hai.hai_fid = volatile.fid.into();
     copy.hc_hai.hai_dfid = volatile.fid.into();
     sys::copy_end(mount.root(), &mut copy)
+}
+
+/// Like [`end_restore`], but the MDT stores 0 as the archived data version, so the file cannot be released before its next
+/// archive request.
+pub fn end_restore_without_version(mount: &Mount, key: RequestKey, volatile: &Volatile) -> io::Result<()> {
+    let mut progress =
+        hsm_progress { hp_fid: volatile.fid.into(), hp_flags: HP_FLAG_COMPLETED, ..keepalive_of(key) };
+    sys::progress(mount.root(), &mut progress)
 }
 
 /// Reports a failure with a positive errno, or a successful remove with 0.

@@ -1,7 +1,6 @@
 //! The checks at the beginning and the end of a request that keep races between requests from losing data.
 //! `coordinatool-mover` and the preload library both make them.
 
-use std::fs::File;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -54,6 +53,8 @@ impl FileHsmState {
 pub enum LoggedRequest {
     None,
     Archive,
+    /// A restore that the MDT has delivered.
+    RunningRestore,
     Other,
 }
 
@@ -115,6 +116,12 @@ fn failed(operation: &'static str) -> impl Fn(io::Error) -> GuardError {
 /// Keeps a file from being released until it is archived again, even if this process dies. Call it before the
 /// file's copy is removed, because Lustre lets users release a file during its REMOVE.
 pub fn prevent_release(file: &impl HsmFile) -> Result<(), GuardError> {
+    set_flag_unless_released(file, HS_LOST)
+}
+
+/// Sets the flag `lost` or `dirty` on an archived file. Fails if the file is released, because Lustre refuses to restore a
+/// file with such a flag.
+pub(crate) fn set_flag_unless_released(file: &impl HsmFile, flag: u32) -> Result<(), GuardError> {
     let read_flags = || file.flags().map_err(failed("read the HSM state"));
     let flags = read_flags()?;
     if flags & HS_RELEASED != 0 {
@@ -123,12 +130,11 @@ pub fn prevent_release(file: &impl HsmFile) -> Result<(), GuardError> {
     if flags & HS_ARCHIVED == 0 {
         return Ok(());
     }
-    file.set_flags(HS_LOST).map_err(failed("protect the file from a release"))?;
+    file.set_flags(flag).map_err(failed("protect the file from a release"))?;
 
-    // A user may have released the file meanwhile. In that case, clear the flag `lost` again, because Lustre
-    // refuses to restore a file with that flag.
+    // A user may have released the file meanwhile.
     if read_flags()? & HS_RELEASED != 0 {
-        file.clear_flags(HS_LOST).map_err(failed("clear the flag `lost` of the released file"))?;
+        file.clear_flags(flag).map_err(failed("clear the flag `lost` or `dirty` of the released file"))?;
         return Err(GuardError::Released);
     }
     Ok(())
@@ -254,16 +260,21 @@ pub fn current_release(file: &impl HsmFile, requested: u32) -> Result<Release, G
     Ok(release)
 }
 
-/// Fails if the file has been restored since this restore began, even if it has been released again, or if it has got the
-/// flag `lost`. Call it just before reporting the success.
-pub fn confirm_release(file: &impl HsmFile, at_begin: Release) -> Result<(), GuardError> {
+/// Fails if the file has been restored since this restore began, even if it has been released again. Call it just before
+/// reporting the success. Returns the file's `HS_*` flags, or 0 if it is deleted and so has no data to replace.
+pub fn confirm_release(file: &impl HsmFile, at_begin: Release) -> Result<u32, GuardError> {
     match read_release(file)? {
         Some((release, _)) if release != at_begin => Err(GuardError::AlreadyRestored),
-        // The MDT tests this flag only until it has sent the request (`mdt_hsm_is_action_compat`).
-        Some((_, state)) if state.flags & HS_LOST != 0 => Err(GuardError::DistrustedCopy),
-        // A deleted file has no data to replace.
-        Some(_) | None => Ok(()),
+        Some((_, state)) => Ok(state.flags),
+        None => Ok(0),
     }
+}
+
+/// Like [`confirm_release`], and also fails if the file has got the flag `lost` from [`protect_replaced_copy`]. This is for a
+/// copytool that cannot verify its copies. The MDT tests the flag only until it has sent the request
+/// (`mdt_hsm_is_action_compat`).
+pub fn confirm_trusted_release(file: &impl HsmFile, at_begin: Release) -> Result<(), GuardError> {
+    if confirm_release(file, at_begin)? & HS_LOST == 0 { Ok(()) } else { Err(GuardError::DistrustedCopy) }
 }
 
 /// Returns `None` if the file is deleted.
@@ -314,7 +325,7 @@ pub fn confirm_request(file: &impl HsmFile, budget: &SearchBudget, now: impl Fn(
     budget.spend(start, now());
     match request {
         Ok(LoggedRequest::None) => Err(io::Error::from_raw_os_error(libc::ENOENT)),
-        Ok(LoggedRequest::Archive | LoggedRequest::Other) => Ok(()),
+        Ok(LoggedRequest::Archive | LoggedRequest::RunningRestore | LoggedRequest::Other) => Ok(()),
         // The file is deleted, so the MDT has no data to swap.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
@@ -353,20 +364,6 @@ impl SearchBudget {
         self.paid_at.fetch_max(start.0, Ordering::Relaxed);
         self.paid_at.fetch_add(cost.as_nanos() as u64, Ordering::Relaxed);
     }
-}
-
-/// Makes the MDT commit a restore that it has just accepted. `volatile` is the file that has held the data.
-///
-/// Clients cannot replay the completion (`mdt_hsm_update_request_state` no longer finds the request). After a crash
-/// of the MDT, the file would be released again, without what users have written since. Their own `fsync` does not
-/// commit the restore, because the swap of the layouts does not change the file's version (`mdt_object_sync`).
-///
-/// This waits for the whole failover if the MDT crashes now. Report the restore to the daemon first, so that it takes
-/// the MDT's next delivery for a new request.
-pub fn commit_restore(volatile: &File) -> io::Result<()> {
-    // The MDT commits in order, and syncs a file only if its last change is not committed yet.
-    volatile.set_permissions(volatile.metadata()?.permissions())?;
-    volatile.sync_all()
 }
 
 #[cfg(test)]
@@ -440,8 +437,16 @@ mod tests {
         ] {
             let file = file(flags, LoggedRequest::Other);
             assert_eq!(current_release(&file, 1).is_ok(), may_begin, "{flags:#x}");
-            assert_eq!(confirm_release(&file, Release(version_at_begin)).is_ok(), may_succeed, "{flags:#x}");
+            let result = confirm_trusted_release(&file, Release(version_at_begin));
+            assert_eq!(result.is_ok(), may_succeed, "{flags:#x}");
         }
+    }
+
+    /// A concurrent REMOVE sets the flag for a moment, although the copy is good.
+    #[test]
+    fn the_flag_lost_does_not_fail_a_mover_that_verifies_its_copies() {
+        let file = file(RELEASED | HS_LOST, LoggedRequest::RunningRestore);
+        assert!(confirm_release(&file, Release(ARCHIVED_VERSION)).is_ok());
     }
 
     #[test]

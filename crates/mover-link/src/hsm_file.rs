@@ -60,6 +60,7 @@ impl HsmFile for File {
 
         Ok(match action.hca_action {
             abi::HUA_ARCHIVE => LoggedRequest::Archive,
+            abi::HUA_RESTORE if action.hca_state == abi::HPS_RUNNING => LoggedRequest::RunningRestore,
             abi::HUA_RESTORE | abi::HUA_REMOVE => LoggedRequest::Other,
             _ => LoggedRequest::None,
         })
@@ -82,14 +83,17 @@ pub fn read_xattr<'a>(file: &File, name: &CStr, buffer: &'a mut [u8]) -> io::Res
     }
 }
 
-/// See [`xattr::layout_generation_would_wrap`]. This queries the MDT, because the client may have cached the layout from
-/// before a replay. `fid_directory` is `.lustre/fid`.
-pub fn layout_generation_would_wrap(fid_directory: RawFd, file: &File) -> io::Result<bool> {
+pub fn fid_of(file: &File) -> io::Result<Fid> {
     let mut fid = abi::lu_fid::default();
     // SAFETY: the argument of this request is a struct lu_fid.
     check(unsafe { libc::ioctl(file.as_raw_fd(), ioctl::PATH2FID, &mut fid) })?;
+    Ok(fid.into())
+}
 
-    let mut info = Fid::from(fid).file_name().into_bytes();
+/// See [`xattr::layout_generation_would_wrap`]. This queries the MDT, because the client may have cached the layout from
+/// before a replay. `fid_directory` is `.lustre/fid`.
+pub fn layout_generation_would_wrap(fid_directory: RawFd, file: &File) -> io::Result<bool> {
+    let mut info = fid_of(file)?.file_name().into_bytes();
     info.resize(FILE_INFO_LAYOUT + MAX_LAYOUT_BYTES, 0);
     // SAFETY: the buffer starts with a NUL-terminated name, and has room for the largest reply.
     check(unsafe { libc::ioctl(fid_directory, IOC_MDC_GETFILEINFO_V2, info.as_mut_ptr()) })?;

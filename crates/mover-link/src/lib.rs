@@ -20,6 +20,7 @@ mod mounts;
 pub mod mtime;
 #[allow(unsafe_code, reason = "a copytool can close our sockets, so they cannot be owned descriptors")]
 pub mod net;
+pub mod restore_commit;
 mod servers;
 
 pub use config::Config;

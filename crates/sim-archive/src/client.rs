@@ -6,6 +6,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use coordinatool_archive::{Attributes, Fid, InodeState, Result, Stamp};
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
@@ -19,14 +20,26 @@ use super::data::read_whole;
 use super::lustre::{FileHandle, LustreFile, Tool};
 use super::world::{Site, World};
 
-pub struct Volatile(Arc<File>);
+pub struct Volatile {
+    data: Arc<File>,
+    is_swapped: AtomicBool,
+}
 
 impl VolatileFile for Volatile {
     fn data(&self) -> &File {
-        &self.0
+        &self.data
     }
 
     fn finish(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn flags(&self) -> io::Result<u32> {
+        Ok(if self.is_swapped.load(Ordering::Relaxed) { HS_ARCHIVED | HS_RELEASED } else { 0 })
+    }
+
+    /// This model's MDT commits each change at once.
+    fn commit(&self) -> io::Result<()> {
         Ok(())
     }
 }
@@ -140,7 +153,7 @@ impl LustreClient for Site {
         _layout: Option<&[u8]>,
     ) -> io::Result<Volatile> {
         released.data.set_len(0)?;
-        Ok(Volatile(Arc::clone(&released.data)))
+        Ok(Volatile { data: Arc::clone(&released.data), is_swapped: false.into() })
     }
 
     fn layout_generation_would_wrap(&self, _: &Volatile) -> io::Result<bool> {
@@ -171,8 +184,16 @@ impl LustreClient for Site {
     }
 
     fn end_restore(&self, item: &ActionItem, volatile: &Volatile) -> io::Result<()> {
-        let bytes = read_whole(&volatile.0).map_err(io::Error::other)?;
-        self.complete(item, |world| world.complete_restore(item.fid, bytes))
+        let bytes = read_whole(&volatile.data).map_err(io::Error::other)?;
+        self.complete(item, |world| {
+            volatile.is_swapped.store(true, Ordering::Relaxed);
+            world.complete_restore(item.fid, bytes);
+        })
+    }
+
+    /// This model's MDT never delivers a request again that it has forgotten.
+    fn end_restore_without_version(&self, _: RequestKey, _: &Volatile) -> io::Result<()> {
+        Err(Errno::NOENT.into())
     }
 
     fn end(&self, item: &ActionItem, errno: i32) -> io::Result<()> {
@@ -220,6 +241,7 @@ impl HsmFile for FileHandle {
     fn first_request(&self) -> io::Result<LoggedRequest> {
         self.system_call("look for a request", |file| match file.request {
             Some(request) if request.task == Task::Archive => LoggedRequest::Archive,
+            Some(request) if request.task == Task::Restore => LoggedRequest::RunningRestore,
             Some(_) => LoggedRequest::Other,
             None => LoggedRequest::None,
         })

@@ -217,6 +217,12 @@ impl Lustre {
         checked("start an MDT", self.client.command(&Control::StartMdt { index }, &[]));
     }
 
+    /// Restarts an MDT that has not committed its last restore.
+    pub fn crash_in_restore(&self, index: u32) {
+        checked("crash an MDT", self.client.command(&Control::CrashInRestore { index }, &[]));
+        checked("start an MDT", self.client.command(&Control::StartMdt { index }, &[]));
+    }
+
     /// Gives all existing files the layout generation that a replay after a crash of their MDT would leave.
     pub fn replay_creations(&self) {
         checked("replay the creations", self.client.command(&Control::ReplayCreations, &[]));

@@ -327,6 +327,8 @@ pub enum Effect {
         /// The copytool's volatile file.
         volatile: Fid,
     },
+    /// A crash has undone a restore, so the volatile file `to` has the data of `from` again.
+    CopyData { from: Fid, to: Fid },
     /// The file was released: its data is removed from Lustre, but it keeps its size.
     DropData { fid: Fid },
     /// The file was destroyed.

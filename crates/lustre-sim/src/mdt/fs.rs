@@ -48,6 +48,8 @@ pub enum FsEvent {
     },
     /// An MDT goes down.
     StopMdt(u32),
+    /// An MDT goes down before its last successful restore has reached the disk.
+    CrashInRestore(u32),
     /// An MDT goes down before the newest record of its request log has reached the disk. Lustre can deliver
     /// a request before its record is on disk (`mdt_agent_record_add`).
     CrashMdt(u32),
@@ -189,6 +191,12 @@ impl FileSystem {
                 if let Some(index) = self.index(mdt) {
                     self.feed(&mut run, index, Event::Stop);
                     self.mdts[index].lose_newest_record();
+                }
+            }
+            FsEvent::CrashInRestore(mdt) => {
+                if let Some(index) = self.index(mdt) {
+                    self.feed(&mut run, index, Event::Stop);
+                    self.mdts[index].undo_last_restore(now, run.effects);
                 }
             }
             FsEvent::StartMdt(mdt) => {

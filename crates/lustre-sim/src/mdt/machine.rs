@@ -8,6 +8,7 @@ use super::agent::Agents;
 use super::coordinator::Thread;
 use super::file::FidAllocator;
 use super::log::Log;
+use super::progress::CompletedRestore;
 use super::running::RunningSet;
 use super::{
     Agent, Answer, Call, CallId, CdtState, ClientId, Cred, Effect, Errno, Event, File, Ledger, MdtConfig,
@@ -59,6 +60,7 @@ pub struct Mdt {
     pub(super) last_cookie: u64,
     pub(super) thread: Thread,
     pub(super) ledger: Ledger,
+    pub(super) last_restore: Option<CompletedRestore>,
 }
 
 impl Mdt {
@@ -84,6 +86,7 @@ impl Mdt {
             last_cookie: 0,
             thread: Thread::default(),
             ledger: Ledger::default(),
+            last_restore: None,
         };
         mdt.start_coordinator(now);
         mdt

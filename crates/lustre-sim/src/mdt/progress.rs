@@ -109,7 +109,12 @@ impl Mdt {
         // For a cancelled request, the completion applies to the cancel's record, because the request's own
         // record is already CANCELED.
         let mut record = running.cancel.clone().unwrap_or_else(|| original.clone());
+        let before = self.files.get(&original.fid).map(|file| (file.hsm.flags, file.archived_version));
         let Completed { status, errval, result } = self.apply(report, &original, effects);
+        if let (Action::Restore, 0, Some((flags, archived_version))) = (original.action, errval, before) {
+            self.last_restore = Some(CompletedRestore { record: original, flags, archived_version });
+        }
+
         let mut result = result;
         if !record.status.is_final() {
             record.status = status;
@@ -202,6 +207,29 @@ impl Mdt {
         Ok(())
     }
 
+    /// Undoes the last successful restore, as a crash before its commit does. What users have written since then belongs to
+    /// the volatile file, or is lost if that file is closed. Call this while the MDT is down.
+    pub(super) fn undo_last_restore(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        let Some(CompletedRestore { record, flags, archived_version }) = self.last_restore.take() else {
+            return;
+        };
+        let (fid, volatile) = (record.fid, record.dfid);
+        let Some(file) = self.files.get_mut(&fid) else { return };
+
+        file.hsm.flags = flags;
+        file.archived_version = archived_version;
+        let data_version = std::mem::take(&mut file.data_version);
+        if let Some(source) = self.files.get_mut(&volatile) {
+            source.hsm.flags = 0;
+            source.data_version = data_version;
+            effects.push(Effect::CopyData { from: fid, to: volatile });
+        }
+        effects.push(Effect::DropData { fid });
+
+        let record = Record { status: RecordStatus::Started, dfid: fid, ..record };
+        self.write_record(now, &record, StatusDetails::BY_MDT);
+    }
+
     /// Releases the layout lock of a restore and replies to the blocked readers (`cdt_restore_handle_del`).
     pub(super) fn end_restore(&mut self, fid: Fid, effects: &mut Vec<Effect>) {
         if !self.restores.remove(&fid) {
@@ -229,6 +257,14 @@ impl Mdt {
             blocked.fid != fid
         });
     }
+}
+
+/// A restore's record, and the state of its file, just before its completion.
+#[derive(Debug, Clone)]
+pub(super) struct CompletedRestore {
+    record: Record,
+    flags: u32,
+    archived_version: u64,
 }
 
 /// The error for a rejected report. Even a rejected report may have updated the agent's counters and the time

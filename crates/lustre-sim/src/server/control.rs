@@ -86,6 +86,7 @@ pub fn execute(
                 .map_err(|e| command_error(e, format!("cannot set {pattern}={value}: {e}")))
         }
         Command::StopMdt { index } => mdt_event(shared, index, FsEvent::StopMdt(index)),
+        Command::CrashInRestore { index } => mdt_event(shared, index, FsEvent::CrashInRestore(index)),
         Command::StartMdt { index } => mdt_event(shared, index, FsEvent::StartMdt(index)),
         Command::DirectoryMdt { index } => {
             let metadata =

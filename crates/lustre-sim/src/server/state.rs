@@ -290,6 +290,11 @@ impl State {
                     }
                     self.log_restore(fid);
                 }
+                Effect::CopyData { from, to } => {
+                    if let Err(error) = self.tree.copy_data(from, to) {
+                        tracing::error!(%from, %to, %error, "cannot return the restored data to the volatile file");
+                    }
+                }
                 Effect::DropData { fid } => {
                     if let Err(error) = self.tree.drop_data(fid) {
                         tracing::error!(%fid, %error, "cannot remove the data of a released file");

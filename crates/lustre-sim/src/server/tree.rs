@@ -432,6 +432,15 @@ impl Tree {
         Ok(())
     }
 
+    /// Copies the data of a file into an empty one.
+    pub(super) fn copy_data(&mut self, from: Fid, to: Fid) -> io::Result<()> {
+        let (mut source, _) = self.open_rw(from)?;
+        let (mut target, _) = self.open_rw(to)?;
+        copy_with_holes(&mut source, &mut target)?;
+        self.resample(to, &target.metadata()?);
+        Ok(())
+    }
+
     /// Gives an imported file its size, owner, mode and times.
     pub fn import(&mut self, fid: Fid, import: &lustreapi_sys::abi::hsm_user_import) -> io::Result<()> {
         let (file, _) = self.open_rw(fid)?;

@@ -224,10 +224,8 @@ impl<'a> MainLoop<'a> {
         let mailbox = Arc::clone(&self.mailbox);
         let own_attempt = Arc::clone(attempt);
         let work = move || {
-            let worker = Worker::new(&*shared, &own_attempt);
-            let end = worker.run();
-            mailbox.post(Message::Finished(Arc::clone(&own_attempt), end));
-            worker.commit_restore();
+            let end = Worker::new(&*shared, &own_attempt).run();
+            mailbox.post(Message::Finished(own_attempt, end));
         };
 
         match spawn("worker", work) {

@@ -14,6 +14,7 @@ use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::transfer::Volatile;
 use coordinatool_lustre::{attributes, transfer};
 use coordinatool_mover_link::guards::HsmFile;
+use coordinatool_mover_link::restore_commit;
 
 /// A mounted Lustre. The module [`transfer`] describes the calls.
 pub trait LustreClient: Sync {
@@ -49,6 +50,8 @@ pub trait LustreClient: Sync {
 
     fn end_restore(&self, item: &ActionItem, volatile: &Self::Volatile) -> io::Result<()>;
 
+    fn end_restore_without_version(&self, key: RequestKey, volatile: &Self::Volatile) -> io::Result<()>;
+
     /// Reports a failure with a positive errno, or a successful remove with 0.
     fn end(&self, item: &ActionItem, errno: i32) -> io::Result<()>;
 }
@@ -81,6 +84,12 @@ pub trait VolatileFile: Send + Sync {
 
     /// Makes the data durable, and applies the times of the released file.
     fn finish(&self) -> io::Result<()>;
+
+    /// Returns the `HS_*` flags.
+    fn flags(&self) -> io::Result<u32>;
+
+    /// See [`restore_commit::commit`].
+    fn commit(&self) -> io::Result<()>;
 }
 
 impl LustreClient for Mount {
@@ -127,6 +136,10 @@ impl LustreClient for Mount {
 
     fn end_restore(&self, item: &ActionItem, volatile: &Volatile) -> io::Result<()> {
         transfer::end_restore(self, item, volatile)
+    }
+
+    fn end_restore_without_version(&self, key: RequestKey, volatile: &Volatile) -> io::Result<()> {
+        transfer::end_restore_without_version(self, key, volatile)
     }
 
     fn end(&self, item: &ActionItem, errno: i32) -> io::Result<()> {
@@ -179,5 +192,13 @@ impl VolatileFile for Volatile {
 
     fn finish(&self) -> io::Result<()> {
         Volatile::finish(self)
+    }
+
+    fn flags(&self) -> io::Result<u32> {
+        self.file().flags()
+    }
+
+    fn commit(&self) -> io::Result<()> {
+        restore_commit::commit(self.file())
     }
 }

@@ -6,10 +6,10 @@ mod lustre;
 mod process;
 mod remove;
 mod restore;
+mod restore_commit;
 mod retry;
 
 use std::io;
-use std::sync::OnceLock;
 
 use coordinatool_archive::{Archive, ColdCopy, Error, Metadata, Result};
 use coordinatool_base::time::Mono;
@@ -21,8 +21,7 @@ use coordinatool_lustre::transfer::errno_of;
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
 };
-use coordinatool_mover_link::guards::{self, GuardError, HsmFile, MIN_COOKIE_REUSE_TIME};
-use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
+use coordinatool_mover_link::guards::{self, FileHsmState, GuardError, HsmFile, MIN_COOKIE_REUSE_TIME};
 
 use self::failure::{FailureContext, FailureReport};
 pub use self::lustre::{LustreClient, OpenFile, VolatileFile};
@@ -52,20 +51,11 @@ pub struct Worker<'a, P: MoverProcess> {
     lustre: &'a P::Lustre,
     item: &'a ActionItem,
     started_at: Mono,
-    /// The volatile file of a restore that the MDT has accepted.
-    restored: OnceLock<VolatileOf<P>>,
 }
 
 impl<'a, P: MoverProcess> Worker<'a, P> {
     pub fn new(process: &'a P, attempt: &'a Attempt) -> Self {
-        Self {
-            process,
-            attempt,
-            lustre: process.lustre(),
-            item: &attempt.item,
-            started_at: process.now(),
-            restored: OnceLock::new(),
-        }
+        Self { process, attempt, lustre: process.lustre(), item: &attempt.item, started_at: process.now() }
     }
 
     pub fn run(&self) -> AttemptEnd {
@@ -329,9 +319,8 @@ impl<'a, P: MoverProcess> Worker<'a, P> {
         // The queries can block on the MDT. Skip them if the request goes back to the coordinator in any
         // case.
         if self.attempt.stop_reason() < Some(StopReason::Returned) {
-            let flags = self.lustre.open(self.item.fid).and_then(|file| file.flags());
-            context.has_current_copy =
-                flags.is_ok_and(|flags| flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED);
+            let state = self.lustre.open(self.item.fid).and_then(|file| file.state());
+            context.has_current_copy = state.is_ok_and(FileHsmState::counts_as_archived);
             context.mdt_reply = errno_of(self.query_mdt());
             context.lease_expired = !self.process.wait_for_lease(LEASE_WAIT_TIMEOUT);
             context.coordinator_completes = self.process.has_lease();

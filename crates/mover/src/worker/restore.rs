@@ -40,11 +40,7 @@ impl<P: MoverProcess> Worker<'_, P> {
         self.check_may_report_success()?;
 
         // Close the file before reporting the success, because Lustre before 2.15 cannot release an open file.
-        match guards::confirm_release(&released, release) {
-            // This mover checks copies itself, and a concurrent REMOVE can set the flag `lost` on a file with a good one.
-            Ok(()) | Err(guards::GuardError::DistrustedCopy) => {}
-            Err(error) => return Err(self.refuse(&error)),
-        }
+        guards::confirm_release(&released, release).map_err(|error| self.refuse(&error))?;
         drop(released);
 
         // A restarted MDT may have given our cookie to the restore of another file, and that file would get
@@ -55,11 +51,7 @@ impl<P: MoverProcess> Worker<'_, P> {
         if self.may_have_lost_cookie() {
             let _ = self.query_mdt();
         }
-        let reply = self.lustre.end_restore(self.item, &volatile);
-        if reply.is_ok() {
-            _ = self.restored.set(volatile);
-        }
-        Ok(reply)
+        Ok(self.complete_restore(&volatile, release))
     }
 
     /// Fails with a temporary error if the volatile file's creation was replayed after a crash of the MDT. The readers
@@ -79,17 +71,6 @@ impl<P: MoverProcess> Worker<'_, P> {
     fn refuse(&self, error: &GuardError) -> Error {
         tracing::warn!("not restoring {}: {error}", self.item.fid);
         request_error(error)
-    }
-
-    /// Call this after reporting the result of [`Self::run`]. Does nothing unless a restore has succeeded.
-    pub(crate) fn commit_restore(&self) {
-        if let Some(Err(error)) = self.restored.get().map(|volatile| guards::commit_restore(volatile.data()))
-        {
-            tracing::warn!(
-                "restored {}, but cannot make the MDT commit that at once: {error}",
-                self.item.fid
-            );
-        }
     }
 
     /// Starts the recall of a cold copy if the request carries the coordinator's permit. The permit shows

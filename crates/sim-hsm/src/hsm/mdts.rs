@@ -98,6 +98,7 @@ impl World {
             }
             mdt::Effect::Shutdown { .. } => {}
             mdt::Effect::SwapLayouts { fid, volatile } => self.check_restore(fid, volatile)?,
+            mdt::Effect::CopyData { .. } => unreachable!("no scenario undoes a restore"),
             mdt::Effect::DropData { fid } => self.check_release(fid)?,
             mdt::Effect::Destroyed { fid } => {
                 self.contents.remove(&fid);

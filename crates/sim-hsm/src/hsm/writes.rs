@@ -123,9 +123,11 @@ impl World {
         if !is_running_restore || state.plan.c_library || !self.is_up(fid) {
             return 0;
         }
+        let is_native = state.plan.is_native;
         let file = self.model_file(client, fid);
         let result = match at_begin {
-            Some(release) => guards::confirm_release(&file, release).map(|()| at_begin),
+            Some(release) if is_native => guards::confirm_release(&file, release).map(|_| at_begin),
+            Some(release) => guards::confirm_trusted_release(&file, release).map(|()| at_begin),
             None => guards::current_release(&file, archive_id).map(Some),
         };
 
