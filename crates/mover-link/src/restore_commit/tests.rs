@@ -9,6 +9,8 @@ const RELEASED: u32 = HS_ARCHIVED | HS_RELEASED;
 const RELEASE: Release = Release(7);
 const FAILOVER_TIME: Duration = Duration::from_mins(2);
 
+type SideEffect = fn(&Model);
+
 /// An MDT that has just swapped the layouts, and a mover.
 struct Model {
     now: Cell<Mono>,
@@ -19,7 +21,7 @@ struct Model {
     /// How many of the next commits end in a crash that undoes the swap.
     crashes: Cell<u32>,
     /// What else happens during such a crash.
-    during_crash: fn(&Self),
+    during_crash: SideEffect,
     redelivery_delay: Cell<Duration>,
     /// When the MDT delivers the restore, if it has one to deliver.
     delivered_at: Cell<Option<Mono>>,
@@ -30,7 +32,7 @@ struct Model {
 }
 
 impl Model {
-    fn new(crashes: u32, during_crash: fn(&Self)) -> Self {
+    fn new(crashes: u32, during_crash: SideEffect) -> Self {
         Self {
             now: Mono(0).into(),
             flags: HS_ARCHIVED.into(),
@@ -197,7 +199,7 @@ fn an_undone_restore_goes_back_to_the_daemon_at_once_if_it_must_not_be_completed
         model.delivered_at.set(None);
         model.other_request.set(LoggedRequest::RunningRestore);
     };
-    let cases: [(&str, fn(&Model)); _] = [
+    let cases: [(&str, SideEffect); _] = [
         ("evicted", |model| model.volatile_flags.set(None)),
         ("revoked", |model| model.is_assigned.set(false)),
         ("purged", |model| model.delivered_at.set(None)),
