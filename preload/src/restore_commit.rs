@@ -8,9 +8,10 @@ use std::time::Duration;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::guards::{HsmFile, MIN_COOKIE_REUSE_TIME, Release};
-use coordinatool_mover_link::hsm_file::fid_of;
+use coordinatool_mover_link::hsm_file::{fid_of, layout_on_mdt};
 use coordinatool_mover_link::restore_commit::{self, CommitWarning, ReportedRestore, make_durable};
 use lustreapi_sys::abi::{HP_FLAG_COMPLETED, hsm_extent};
+use lustreapi_sys::xattr::is_released_layout;
 
 use crate::attempts::Attempt;
 use crate::completion::stop_if_not_assigned;
@@ -60,6 +61,10 @@ impl ReportedRestore for CopytoolRestore<'_> {
         self.attempt.handle.open_file(self.attempt.key.fid)
     }
 
+    fn has_released_layout(&self) -> io::Result<bool> {
+        Ok(is_released_layout(&layout_on_mdt(self.attempt.handle.by_fid_fd(), self.attempt.key.fid)?))
+    }
+
     fn volatile_flags(&self) -> io::Result<u32> {
         self.volatile.flags()
     }
@@ -87,7 +92,7 @@ impl ReportedRestore for CopytoolRestore<'_> {
 
     fn sleep(&self, duration: Duration) -> bool {
         std::thread::sleep(duration);
-        !self.attempt.is_stopped()
+        !self.attempt.handle.is_unregistered()
     }
 
     fn warn(&self, warning: &CommitWarning) {

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
+use coordinatool_mover_link::completion::LEASE_WAIT_TIMEOUT;
 use coordinatool_mover_link::guards::MIN_COOKIE_REUSE_TIME;
 use harness::native_mover::{archive, native};
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
@@ -204,18 +205,24 @@ const BLOCKED_COMMIT: &str = r#"
     }
     "#;
 
+/// Returns a file that a user has changed while the commit of its restore is blocked.
+fn file_written_before_the_commit<'bed>(bed: &'bed Testbed, blocked_commit: &Fault) -> FileSet<'bed> {
+    let file = released_file(bed);
+    blocked_commit.begin();
+    assert_eq!(bed.lustre().read(&file.path(0)).finish().unwrap(), OLD_CONTENT);
+    bed.wait("the mover commits the restore", || blocked_commit.affected_calls() > 0);
+
+    fs::write(file.path(0), NEW_CONTENT).unwrap();
+    bed.wait("the file is dirty", || file.states()[0] & HS_DIRTY != 0);
+    file
+}
+
 fn write_survives_a_crash_before_the_commit(name: &str, mover: impl Fn(&Testbed) -> MoverSettings) {
     let mut bed = Testbed::start(name);
     let fault = Fault::preload(&mut bed, BLOCKED_COMMIT);
     let daemon = Daemon::start(&bed, &Settings::new());
     let _mover = mover(&bed).start(&bed);
-    let file = released_file(&bed);
-
-    fault.begin();
-    assert_eq!(bed.lustre().read(&file.path(0)).finish().unwrap(), OLD_CONTENT);
-    bed.wait("the mover commits the restore", || fault.affected_calls() > 0);
-    fs::write(file.path(0), NEW_CONTENT).unwrap();
-    bed.wait("the file is dirty", || file.states()[0] & HS_DIRTY != 0);
+    let file = file_written_before_the_commit(&bed, &fault);
 
     bed.lustre().crash_in_restore(0);
     assert_ne!(file.states()[0] & HS_RELEASED, 0);
@@ -243,6 +250,31 @@ fn the_library_keeps_a_write_if_the_mdt_crashes_before_it_commits_the_restore() 
 #[test]
 fn the_mover_keeps_a_write_if_the_mdt_crashes_before_it_commits_the_restore() {
     write_survives_a_crash_before_the_commit("undone-mover", |bed| native(bed, "mover"));
+}
+
+#[test]
+fn the_mover_waits_for_an_undone_restore_although_its_lease_has_expired() {
+    let mut bed = Testbed::start("undone-without-daemon");
+    let fault = Fault::preload(&mut bed, BLOCKED_COMMIT);
+    let mut daemon = Daemon::start(&bed, &Settings::new().line("lease_ms 1500"));
+    let mover = native(&bed, "mover").start(&bed);
+    let file = file_written_before_the_commit(&bed, &fault);
+
+    daemon.stop();
+    bed.lustre().crash_in_restore(0);
+    bed.lustre().set_parameter("hsm_control", "disabled");
+    bed.wait("the lease expires", || mover.log().contains("lease has expired"));
+    std::thread::sleep(LEASE_WAIT_TIMEOUT * 2);
+    daemon.start_again();
+    fault.end();
+
+    bed.wait("the mover asks the MDT for the request a second time", || {
+        let calls = bed.lustre().client().calls().unwrap();
+        let own_calls = calls.iter().filter(|call| call.pid == mover.process_id());
+        own_calls.filter(|call| call.name == "PROGRESS" && call.result == -libc::ENOENT).count() >= 2
+    });
+    bed.lustre().set_parameter("hsm_control", "enabled");
+    assert_eq!(bed.lustre().read(&file.path(0)).finish().unwrap(), NEW_CONTENT);
 }
 
 /// Writes the mtime of the first synced volatile file to the file `$FAULT`. That mtime survives a power cut.

@@ -10,7 +10,7 @@ use std::path::Path;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HP_FLAG_COMPLETED, LUSTRE_VOLATILE_HDR, hsm_copy, hsm_extent, hsm_progress};
-use lustreapi_sys::xattr::{default_plain_layout, layout_for_new_file};
+use lustreapi_sys::xattr::{default_plain_layout, is_released_layout, layout_for_new_file};
 use rustix::fs::{AtFlags, Mode, OFlags, Statx, openat};
 use rustix::io::Errno;
 
@@ -175,9 +175,22 @@ impl Volatile {
 /// Returns whether the success of a restore would make its file unusable on the clients that have cached it. See
 /// [`entry::layout_generation_would_wrap`].
 pub fn layout_generation_would_wrap(mount: &Mount, volatile: &Volatile) -> io::Result<bool> {
+    entry::layout_generation_would_wrap(
+        open_fid_directory(mount)?.as_fd(),
+        &CString::new(volatile.fid.file_name())?,
+    )
+}
+
+/// Returns whether a file has a released layout on its MDT. This does not wait for a restore.
+pub fn has_released_layout(mount: &Mount, fid: Fid) -> io::Result<bool> {
+    entry::info(open_fid_directory(mount)?.as_fd(), &CString::new(fid.file_name())?, |reply| {
+        is_released_layout(&reply[sys::FILE_INFO_LAYOUT..])
+    })
+}
+
+fn open_fid_directory(mount: &Mount) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let fid_directory = openat(mount.root(), ".lustre/fid", flags, Mode::empty())?;
-    entry::layout_generation_would_wrap(fid_directory.as_fd(), &CString::new(volatile.fid.file_name())?)
+    Ok(openat(mount.root(), ".lustre/fid", flags, Mode::empty())?)
 }
 
 /// Returns a special name, for which Lustre creates a volatile file on the same MDT as the file `neighbor`.

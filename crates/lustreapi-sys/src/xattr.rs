@@ -59,6 +59,23 @@ fn layout_generation(lov: &[u8]) -> Option<u32> {
     }
 }
 
+/// Returns whether a layout is that of a released file, which has no objects. A release marks every component
+/// (`mdt_hsm_set_released`), so the first one decides.
+pub fn is_released_layout(lov: &[u8]) -> bool {
+    const FIRST_LCME_OFFSET: usize = 56;
+    const LMM_PATTERN: usize = 4;
+    const LOV_PATTERN_F_RELEASED: u32 = 0x8000_0000;
+    let word = |at: usize| Some(u32::from_le_bytes(*lov.get(at..)?.first_chunk()?));
+
+    let component = match word(0) {
+        Some(LOV_MAGIC_V1 | LOV_MAGIC_V3) => Some(0),
+        Some(LOV_MAGIC_COMP_V1) => word(FIRST_LCME_OFFSET),
+        _ => None,
+    };
+    let pattern = component.and_then(|offset| word(offset as usize + LMM_PATTERN));
+    pattern.is_some_and(|pattern| pattern & LOV_PATTERN_F_RELEASED != 0)
+}
+
 /// Prepares a layout that was read from `lustre.lov` for a new file, so that Lustre chooses its OSTs.
 ///
 /// Where a component has objects, `lmm_stripe_offset` holds a generation (`lod_gen_component_ea`). Lustre 2.15 takes that
@@ -150,6 +167,16 @@ mod tests {
             assert_eq!(layout_generation_would_wrap(&lov), would_wrap, "{generation}");
         }
         assert!(!layout_generation_would_wrap(&[]));
+    }
+
+    #[test]
+    fn the_pattern_of_the_first_component_shows_a_release() {
+        let mirrored = include_bytes!("../../../fuzz/corpus/file_layout/mirrored").to_vec();
+        for (mut lov, component) in [(default_plain_layout().to_vec(), 0), (mirrored, 128)] {
+            assert!(!is_released_layout(&lov));
+            lov[component + 7] |= 0x80;
+            assert!(is_released_layout(&lov) && !is_released_layout(&lov[..component + 7]));
+        }
     }
 
     #[test]

@@ -93,11 +93,17 @@ pub fn fid_of(file: &File) -> io::Result<Fid> {
 /// See [`xattr::layout_generation_would_wrap`]. This queries the MDT, because the client may have cached the layout from
 /// before a replay. `fid_directory` is `.lustre/fid`.
 pub fn layout_generation_would_wrap(fid_directory: RawFd, file: &File) -> io::Result<bool> {
-    let mut info = fid_of(file)?.file_name().into_bytes();
+    Ok(xattr::layout_generation_would_wrap(&layout_on_mdt(fid_directory, fid_of(file)?)?))
+}
+
+/// Returns a file's layout, followed by zeros. Unlike the xattr, this bypasses the client's cache, and unlike a read, it
+/// does not wait for a restore.
+pub fn layout_on_mdt(fid_directory: RawFd, fid: Fid) -> io::Result<Vec<u8>> {
+    let mut info = fid.file_name().into_bytes();
     info.resize(FILE_INFO_LAYOUT + MAX_LAYOUT_BYTES, 0);
     // SAFETY: the buffer starts with a NUL-terminated name, and has room for the largest reply.
     check(unsafe { libc::ioctl(fid_directory, IOC_MDC_GETFILEINFO_V2, info.as_mut_ptr()) })?;
-    Ok(xattr::layout_generation_would_wrap(&info[FILE_INFO_LAYOUT..]))
+    Ok(info.split_off(FILE_INFO_LAYOUT))
 }
 
 pub fn set_lease(file: &File, request: LeaseRequest) -> io::Result<()> {

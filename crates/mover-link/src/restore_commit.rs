@@ -40,6 +40,9 @@ pub trait ReportedRestore {
     /// Opens the restored file.
     fn open(&self) -> io::Result<Self::File>;
 
+    /// Returns whether the MDT has a released layout for the restored file.
+    fn has_released_layout(&self) -> io::Result<bool>;
+
     /// Returns the `HS_*` flags of the volatile file.
     fn volatile_flags(&self) -> io::Result<u32>;
 
@@ -58,7 +61,8 @@ pub trait ReportedRestore {
 
     fn now(&self) -> Mono;
 
-    /// Returns `false` if the attempt was stopped.
+    /// Returns `false` if the mover ends. The loss of the lease must not end the sleep, because the daemon is often away
+    /// together with the MDT.
     fn sleep(&self, duration: Duration) -> bool;
 
     fn warn(&self, warning: &CommitWarning);
@@ -89,6 +93,8 @@ pub enum RepeatError {
     VolatileFileLost(io::Error),
     #[error("the file has been released again")]
     OtherRelease,
+    #[error("a client has replayed a change of the file's layout")]
+    LayoutReplayed,
     #[error("the request has ended")]
     RequestEnded,
     #[error("this mover no longer has the request")]
@@ -132,7 +138,7 @@ pub fn make_durable(
         is_repeated = true;
     }
 
-    // This comes after the commit, because a client would replay it on the released file and so prevent its restore.
+    // This comes after the commit, because another crash would lose the flag.
     if is_repeated {
         mark_dirty(restore);
     }
@@ -149,7 +155,7 @@ fn may_be_undone(restore: &impl ReportedRestore, reported_at: Mono, reply: &io::
             }
         }
         // The MDT may have crashed between the swap and its reply. The client has then sent the completion again.
-        Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EAGAIN)) => {}
         Err(_) => return false,
     }
     restore.now().since(reported_at) >= MIN_COOKIE_REUSE_TIME
@@ -180,8 +186,15 @@ fn await_redelivery(restore: &impl ReportedRestore) -> Result<Swap, RepeatError>
         if !is_assigned {
             return Err(RepeatError::Stopped);
         }
+
         // A completion with a lost file would fail the readers, which a restore from the archive can still serve.
         restore.volatile_flags().map_err(RepeatError::VolatileFileLost)?;
+
+        // A write that has instantiated a PFL component is replayed with the whole layout (`lod_declare_update_plain`).
+        // Both files then have the same objects, and closing the volatile file after a second swap would destroy them.
+        if !restore.has_released_layout()? {
+            return Err(RepeatError::LayoutReplayed);
+        }
 
         let Err(error) = restore.query_mdt() else { return Ok(Swap::Needed) };
         match (error.raw_os_error(), request) {

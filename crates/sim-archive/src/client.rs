@@ -160,6 +160,10 @@ impl LustreClient for Site {
         Ok(false)
     }
 
+    fn has_released_layout(&self, fid: Fid) -> io::Result<bool> {
+        Ok(self.file(fid).flags()? & HS_RELEASED != 0)
+    }
+
     fn progress(&self, key: RequestKey, _bytes: Range<u64>) -> io::Result<()> {
         self.call_for_request("confirm the request", key, |_| ())
     }

@@ -16,6 +16,7 @@ struct Model {
     now: Cell<Mono>,
     flags: Cell<u32>,
     archived_version: Cell<u64>,
+    is_layout_replayed: Cell<bool>,
     /// `None` if an eviction has destroyed the volatile file.
     volatile_flags: Cell<Option<u32>>,
     /// How many of the next commits end in a crash that undoes the swap.
@@ -37,6 +38,7 @@ impl Model {
             now: Mono(0).into(),
             flags: HS_ARCHIVED.into(),
             archived_version: (RELEASE.0 + 1).into(),
+            is_layout_replayed: false.into(),
             volatile_flags: Some(RELEASED).into(),
             crashes: crashes.into(),
             during_crash,
@@ -85,7 +87,7 @@ impl HsmFile for &Model {
     }
 
     fn set_flags(&self, flags: u32) -> io::Result<()> {
-        assert_eq!(self.crashes.get(), 0, "a crash would replay this on the released file");
+        assert_eq!(self.crashes.get(), 0, "a crash would lose the flag");
         self.flags.set(self.flags.get() | flags);
         Ok(())
     }
@@ -118,6 +120,10 @@ impl ReportedRestore for &Model {
     fn open(&self) -> io::Result<Self> {
         self.record("open");
         Ok(self)
+    }
+
+    fn has_released_layout(&self) -> io::Result<bool> {
+        Ok(!self.is_layout_replayed.get())
     }
 
     fn volatile_flags(&self) -> io::Result<u32> {
@@ -188,9 +194,12 @@ fn an_undone_restore_is_completed_until_it_is_committed_and_leaves_the_file_dirt
 
 #[test]
 fn a_restore_is_completed_again_if_the_crash_has_preceded_the_reply() {
-    let model = Model::new(0, |_| {});
-    model.crash();
-    assert_eq!((model.run(Err(not_found())), model.flags.get()), (None, HS_ARCHIVED | HS_DIRTY));
+    for errno in [libc::ENOENT, libc::EAGAIN] {
+        let model = Model::new(0, |_| {});
+        model.crash();
+        let reply = Err(io::Error::from_raw_os_error(errno));
+        assert_eq!((model.run(reply), model.flags.get()), (None, HS_ARCHIVED | HS_DIRTY), "{errno}");
+    }
 }
 
 #[test]
@@ -201,6 +210,7 @@ fn an_undone_restore_goes_back_to_the_daemon_at_once_if_it_must_not_be_completed
     };
     let cases: [(&str, SideEffect); _] = [
         ("evicted", |model| model.volatile_flags.set(None)),
+        ("extended", |model| model.is_layout_replayed.set(true)),
         ("revoked", |model| model.is_assigned.set(false)),
         ("purged", |model| model.delivered_at.set(None)),
         ("purged and requested again", purge_and_restore),

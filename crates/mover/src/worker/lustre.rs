@@ -41,6 +41,8 @@ pub trait LustreClient: Sync {
     /// See [`transfer::layout_generation_would_wrap`].
     fn layout_generation_would_wrap(&self, volatile: &Self::Volatile) -> io::Result<bool>;
 
+    fn has_released_layout(&self, fid: Fid) -> io::Result<bool>;
+
     fn progress(&self, key: RequestKey, bytes: Range<u64>) -> io::Result<()>;
 
     /// Returns the file's data version.
@@ -120,6 +122,10 @@ impl LustreClient for Mount {
 
     fn layout_generation_would_wrap(&self, volatile: &Volatile) -> io::Result<bool> {
         transfer::layout_generation_would_wrap(self, volatile)
+    }
+
+    fn has_released_layout(&self, fid: Fid) -> io::Result<bool> {
+        transfer::has_released_layout(self, fid)
     }
 
     fn progress(&self, key: RequestKey, bytes: Range<u64>) -> io::Result<()> {

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use coordinatool_archive::Control;
 use coordinatool_base::time::Mono;
 use coordinatool_mover_link::guards::Release;
 use coordinatool_mover_link::restore_commit::{CommitWarning, ReportedRestore, make_durable};
@@ -35,6 +36,10 @@ impl<P: MoverProcess> ReportedRestore for WorkerRestore<'_, P> {
         self.worker.lustre.open(self.worker.item.fid)
     }
 
+    fn has_released_layout(&self) -> io::Result<bool> {
+        self.worker.lustre.has_released_layout(self.worker.item.fid)
+    }
+
     fn volatile_flags(&self) -> io::Result<u32> {
         self.volatile.flags()
     }
@@ -60,7 +65,7 @@ impl<P: MoverProcess> ReportedRestore for WorkerRestore<'_, P> {
     }
 
     fn sleep(&self, duration: Duration) -> bool {
-        self.worker.process.sleep(duration, &self.worker.attempt.control).is_ok()
+        self.worker.process.sleep(duration, &Control::default()).is_ok()
     }
 
     fn warn(&self, warning: &CommitWarning) {
