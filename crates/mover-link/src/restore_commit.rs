@@ -73,6 +73,11 @@ pub enum CommitWarning {
     #[error("cannot make the MDT commit the restore at once: {0}")]
     NotCommitted(io::Error),
     #[error(
+        "a restart of the MDT may have undone the restore; stopping this mover before the MDT has delivered the request \
+         again would lose what users have written since"
+    )]
+    MayBeUndone,
+    #[error(
         "a restart of the MDT has interrupted or undone the restore, which has been completed again; the file counts as \
          dirty, because users may have written to it"
     )]
@@ -171,15 +176,17 @@ enum Swap {
 
 /// Waits until the MDT takes a completion of the restore again, unless none is needed.
 fn await_redelivery(restore: &impl ReportedRestore) -> Result<Swap, RepeatError> {
+    // The swap gives the volatile file the HSM flags of the released one (`hsm_swap_layouts`). This usual case needs no
+    // open, which before Lustre 2.15 would fail a user's next release.
+    if restore.volatile_flags().is_ok_and(|flags| flags & HS_RELEASED != 0) {
+        return Ok(Swap::NotNeeded);
+    }
+    // A mover that is killed during the wait cannot name the file any more.
+    restore.warn(&CommitWarning::MayBeUndone);
+
     let start = restore.now();
     let mut pause = FIRST_PAUSE;
     loop {
-        // The swap gives the volatile file the HSM flags of the released one (`hsm_swap_layouts`). This usual case needs
-        // no open, which before Lustre 2.15 would fail a user's next release.
-        if restore.volatile_flags().is_ok_and(|flags| flags & HS_RELEASED != 0) {
-            return Ok(Swap::NotNeeded);
-        }
-
         // The same checks as before the first completion, in the same order.
         let is_assigned = restore.is_assigned();
         let Some(request) = first_request_if_released(restore)? else { return Ok(Swap::NotNeeded) };
