@@ -273,7 +273,7 @@ fn the_mover_waits_for_an_undone_restore_although_its_lease_has_expired() {
         let own_calls = calls.iter().filter(|call| call.pid == mover.process_id());
         own_calls.filter(|call| call.name == "PROGRESS" && call.result == -libc::ENOENT).count() >= 2
     });
-    assert!(mover.log().contains(&format!("{}: a restart of the MDT may have undone", file.fids()[0])));
+    assert!(mover.log().contains(&format!("[{}]: a restart of the MDT may have undone", file.fids()[0])));
     bed.lustre().set_parameter("hsm_control", "enabled");
     assert_eq!(bed.lustre().read(&file.path(0)).finish().unwrap(), NEW_CONTENT);
 }
