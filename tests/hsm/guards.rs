@@ -9,7 +9,7 @@ use harness::{
     ARCHIVED, Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Signal, Step, Testbed,
     TestbedSettings,
 };
-use lustreapi_sys::abi::{HS_EXISTS, HS_LOST, HS_RELEASED};
+use lustreapi_sys::abi::{HS_EXISTS, HS_LOST, HS_NORELEASE, HS_RELEASED};
 use rustix::process::{Pid, kill_process};
 
 fn steps(mover: &Mover<'_>, step: &str, action: &str) -> Vec<Step> {
@@ -67,8 +67,10 @@ fn confirm_stop(bed: &Testbed, mover: &str) {
     assert!(output.status.success(), "{output:?}");
 }
 
+const SHORT_LEASE: Duration = Duration::from_millis(1500);
+
 fn short_lease() -> Settings {
-    Settings::new().line("lease_ms 1500").line("client_grace_ms 1500")
+    Settings::new().line(format!("lease_ms {}", SHORT_LEASE.as_millis())).line("client_grace_ms 1500")
 }
 
 /// A copytool freezes during an archive request, and a user tries to change, archive and release the file before
@@ -123,6 +125,15 @@ fn a_frozen_copytool_without_a_connection_does_not_overwrite_a_newer_copy() {
     frozen_archive_destroys_no_newer_copy("guard-absent", |daemon| daemon.crash_and_restart());
 }
 
+/// When the library of a hung copytool learns that its request has been overtaken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Rejection {
+    /// The lease has expired, so the library asks the daemon first.
+    BeforeCompletion,
+    /// The lease is valid, and the daemon is slow.
+    AfterCompletion,
+}
+
 /// A copytool has copied a file's old data, and hangs. A daemon without a store restarts, and lets another copytool
 /// archive the new data.
 struct OvertakenArchive<'bed> {
@@ -131,12 +142,18 @@ struct OvertakenArchive<'bed> {
     gate: Gate,
     _other: Mover<'bed>,
     daemon: Daemon<'bed>,
+    rejection: Rejection,
 }
 
 impl<'bed> OvertakenArchive<'bed> {
     /// With `shares_temporary_file`, the other copytool takes the hung one's temporary file, whose rename then fails.
-    fn start(bed: &'bed Testbed, shares_temporary_file: bool) -> Self {
-        let mut daemon = Daemon::start(bed, &short_lease().line("store none"));
+    fn start(bed: &'bed Testbed, shares_temporary_file: bool, rejection: Rejection) -> Self {
+        let (settings, hang) = match rejection {
+            Rejection::BeforeCompletion => (short_lease(), SHORT_LEASE),
+            // The library skips its checks for a quicker request.
+            Rejection::AfterCompletion => (Settings::new().line("lease_ms 600000"), MIN_COOKIE_REUSE_TIME),
+        };
+        let mut daemon = Daemon::start(bed, &settings.line("store none"));
         let gate = Gate::closed_for_all(bed, "1");
         let settings = MoverSettings::new(bed, "a", 1).argument("--no-progress");
         let mut hung = settings.argument("--hold-rename").argument(gate.path()).start(bed);
@@ -165,42 +182,55 @@ impl<'bed> OvertakenArchive<'bed> {
             fs::rename(&saved, &temporary).unwrap();
         }
 
-        bed.wait("the request no longer counts as quick", || frozen.elapsed() > MIN_COOKIE_REUSE_TIME);
-        Self { file, hung, gate, _other: other, daemon }
+        bed.wait("the copytool has hung for long enough", || frozen.elapsed() > hang);
+        Self { file, hung, gate, _other: other, daemon, rejection }
     }
 
     fn resume(&mut self, bed: &Testbed) {
+        if self.rejection == Rejection::AfterCompletion {
+            self.daemon.freeze();
+        }
         self.gate.open();
         self.hung.signal(Signal::CONT);
         wait_step(bed, &self.hung, "ended", "ARCHIVE", 1);
+        self.daemon.signal(Signal::CONT);
     }
 }
 
 #[test]
 fn a_released_file_does_not_get_the_old_data_of_an_overtaken_archive() {
-    let bed = Testbed::start("guard-overtaken-released");
-    let mut overtaken = OvertakenArchive::start(&bed, false);
-    // The embedded Lustre releases no open file while it has an archive request.
-    bed.lustre().set_parameter("hsm_control", "purge");
-    bed.wait("the file is released", || bed.lustre().try_release(&overtaken.file.path(0)));
+    for rejection in [Rejection::BeforeCompletion, Rejection::AfterCompletion] {
+        let bed = Testbed::start(&format!("guard-overtaken-released-{rejection:?}"));
+        let mut overtaken = OvertakenArchive::start(&bed, false, rejection);
+        // The embedded Lustre releases no open file while it has an archive request.
+        bed.lustre().set_parameter("hsm_control", "purge");
+        bed.wait("the file is released", || bed.lustre().try_release(&overtaken.file.path(0)));
 
-    overtaken.resume(&bed);
-    let content = read(&bed, &overtaken.file, 0);
-    assert!(content.is_err(), "{content:?}");
-    assert_eq!(overtaken.file.states(), [HS_EXISTS | ARCHIVED | HS_RELEASED | HS_LOST]);
+        overtaken.resume(&bed);
+        let content = read(&bed, &overtaken.file, 0);
+        assert!(content.is_err(), "{content:?}");
+        assert_eq!(overtaken.file.states(), [HS_EXISTS | ARCHIVED | HS_RELEASED | HS_LOST], "{rejection:?}");
+    }
 }
 
 #[test]
 fn a_file_is_not_released_with_the_copy_that_an_overtaken_archive_has_left() {
-    for shares_temporary_file in [true, false] {
-        let bed = Testbed::start(&format!("guard-overtaken-{shares_temporary_file}"));
-        let mut overtaken = OvertakenArchive::start(&bed, shares_temporary_file);
+    for (shares_temporary_file, rejection, protection) in [
+        (true, Rejection::AfterCompletion, HS_LOST),
+        (true, Rejection::BeforeCompletion, HS_LOST),
+        (false, Rejection::AfterCompletion, HS_LOST),
+        // The MDT still lists the rejected request. The library cannot tell it from one whose success would clear `lost`.
+        (false, Rejection::BeforeCompletion, HS_LOST | HS_NORELEASE),
+    ] {
+        let case = format!("{shares_temporary_file}-{rejection:?}");
+        let bed = Testbed::start(&format!("guard-overtaken-{case}"));
+        let mut overtaken = OvertakenArchive::start(&bed, shares_temporary_file, rejection);
         // Otherwise the daemon may dispatch the rejected request again, which repairs the copy.
         overtaken.daemon.lock(1);
 
         overtaken.resume(&bed);
-        assert!(!bed.lustre().try_release(&overtaken.file.path(0)), "{shares_temporary_file}");
-        assert_eq!(overtaken.file.states(), [HS_EXISTS | ARCHIVED | HS_LOST]);
+        assert!(!bed.lustre().try_release(&overtaken.file.path(0)), "{case}");
+        assert_eq!(overtaken.file.states(), [HS_EXISTS | ARCHIVED | protection], "{case}");
     }
 }
 
