@@ -5,24 +5,21 @@
 //! one. Until it is imported, the file cannot be read or written.
 
 use std::io;
-use std::ops::Range;
 use std::os::fd::AsFd;
 
 use lustreapi_sys::abi::{LOV_MAGIC_V1, LOV_MAGIC_V3};
+use lustreapi_sys::xattr::is_released_layout;
 
 use super::sys;
 
 /// `LOV_PATTERN_RAID0` and `LOV_PATTERN_F_RELEASED` in lustre_user.h.
 const RAID0: u32 = 1;
 const RELEASED: u32 = 0x8000_0000;
-/// The place of `lmm_pattern` in `struct lov_user_md_v1`.
-const PATTERN: Range<usize> = 4..8;
 
 /// Returns whether `layout` is a plain one without objects.
 pub fn is_released(layout: &[u8]) -> bool {
-    let Some(pattern) = layout.get(PATTERN).and_then(<[u8]>::first_chunk) else { return false };
     let is_plain = [LOV_MAGIC_V1, LOV_MAGIC_V3].iter().any(|magic| layout.starts_with(&magic.to_ne_bytes()));
-    is_plain && u32::from_ne_bytes(*pattern) & RELEASED != 0
+    is_plain && is_released_layout(layout)
 }
 
 /// Makes the released layout the directory's default. This needs an ioctl, because the client drops the

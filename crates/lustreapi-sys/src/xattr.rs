@@ -13,6 +13,10 @@ const SOM_STRICT: u16 = 1;
 pub const HSM_BYTES: usize = 24;
 /// The position of this field in `struct lov_user_md`.
 const LMM_STRIPE_OFFSET: Range<usize> = 30..32;
+/// The position of the components' entries in `struct lov_comp_md_v1`.
+const LCM_ENTRIES: usize = 32;
+/// The position of this field in such an entry.
+const LCME_OFFSET: usize = 24;
 
 /// The archived version in `trusted.hsm`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,29 +54,31 @@ pub fn layout_generation_would_wrap(lov: &[u8]) -> bool {
 fn layout_generation(lov: &[u8]) -> Option<u32> {
     const LMM_LAYOUT_GEN: usize = 30;
     const LCM_LAYOUT_GEN: usize = 8;
-    match u32::from_le_bytes(*lov.first_chunk()?) {
+    match word_at(lov, 0)? {
         LOV_MAGIC_V1 | LOV_MAGIC_V3 => {
             Some(u16::from_le_bytes(*lov.get(LMM_LAYOUT_GEN..)?.first_chunk()?).into())
         }
-        LOV_MAGIC_COMP_V1 => Some(u32::from_le_bytes(*lov.get(LCM_LAYOUT_GEN..)?.first_chunk()?)),
+        LOV_MAGIC_COMP_V1 => word_at(lov, LCM_LAYOUT_GEN),
         _ => None,
     }
+}
+
+fn word_at(lov: &[u8], position: usize) -> Option<u32> {
+    Some(u32::from_le_bytes(*lov.get(position..)?.first_chunk()?))
 }
 
 /// Returns whether a layout is that of a released file, which has no objects. A release marks every component
 /// (`mdt_hsm_set_released`), so the first one decides.
 pub fn is_released_layout(lov: &[u8]) -> bool {
-    const FIRST_LCME_OFFSET: usize = 56;
     const LMM_PATTERN: usize = 4;
     const LOV_PATTERN_F_RELEASED: u32 = 0x8000_0000;
-    let word = |at: usize| Some(u32::from_le_bytes(*lov.get(at..)?.first_chunk()?));
 
-    let component = match word(0) {
+    let component = match word_at(lov, 0) {
         Some(LOV_MAGIC_V1 | LOV_MAGIC_V3) => Some(0),
-        Some(LOV_MAGIC_COMP_V1) => word(FIRST_LCME_OFFSET),
+        Some(LOV_MAGIC_COMP_V1) => word_at(lov, LCM_ENTRIES + LCME_OFFSET),
         _ => None,
     };
-    let pattern = component.and_then(|offset| word(offset as usize + LMM_PATTERN));
+    let pattern = component.and_then(|offset| word_at(lov, offset as usize + LMM_PATTERN));
     pattern.is_some_and(|pattern| pattern & LOV_PATTERN_F_RELEASED != 0)
 }
 
@@ -89,18 +95,15 @@ pub fn layout_for_new_file(lov: &[u8]) -> Option<Vec<u8>> {
     const LOV_USER_MAGIC_SPECIFIC: u32 = 0x0bd5_0bd0;
     const LCM_SIZE: usize = 4;
     const LCM_ENTRY_COUNT: usize = 14;
-    const LCM_ENTRIES: usize = 32;
     const ENTRY_BYTES: usize = 48;
     const LCME_FLAGS: usize = 4;
-    const LCME_OFFSET: usize = 24;
     const LCME_FL_INIT: u32 = 0x10;
-    let word = |at: usize| Some(u32::from_le_bytes(*lov.get(at..)?.first_chunk()?));
 
-    let magic = word(0)?;
+    let magic = word_at(lov, 0)?;
     let needed_bytes = match magic {
         LOV_MAGIC_V1 => 32,
         LOV_MAGIC_V3 | LOV_USER_MAGIC_SPECIFIC => 48,
-        LOV_MAGIC_COMP_V1 => LCM_ENTRIES.max(word(LCM_SIZE)? as usize),
+        LOV_MAGIC_COMP_V1 => LCM_ENTRIES.max(word_at(lov, LCM_SIZE)? as usize),
         _ => return None,
     };
     if lov.len() < needed_bytes {
@@ -111,9 +114,9 @@ pub fn layout_for_new_file(lov: &[u8]) -> Option<Vec<u8>> {
     if magic == LOV_MAGIC_COMP_V1 {
         let entry_count = u16::from_le_bytes(*lov.get(LCM_ENTRY_COUNT..)?.first_chunk()?);
         for entry in (0..usize::from(entry_count)).map(|index| LCM_ENTRIES + index * ENTRY_BYTES) {
-            let component = layout.get_mut(word(entry + LCME_OFFSET)? as usize..)?;
+            let component = layout.get_mut(word_at(lov, entry + LCME_OFFSET)? as usize..)?;
             let stripe_offset = component.get_mut(LMM_STRIPE_OFFSET)?;
-            if word(entry + LCME_FLAGS)? & LCME_FL_INIT != 0 {
+            if word_at(lov, entry + LCME_FLAGS)? & LCME_FL_INIT != 0 {
                 stripe_offset.fill(0xff);
             }
         }
