@@ -16,6 +16,7 @@ use crate::attempts::{self, Attempt};
 use crate::engine::NameLookup;
 use crate::real::Hcp;
 use crate::record::{Kind, Record};
+use crate::restore_commit::FinishedRestore;
 use crate::restore_size::{self, Mismatch};
 use crate::{
     archive_error, archive_size, clock, guards, log, probe, real, record, restore_commit, restore_outage,
@@ -120,7 +121,8 @@ pub(crate) unsafe fn end(
         }
 
         if is_restored && errval == 0 {
-            (errval, rc) = restore_commit::finish(attempt, volatile.as_ref(), reported_at, rc);
+            FinishedRestore { errval, rc } =
+                restore_commit::finish(attempt, volatile.as_ref(), reported_at, rc);
         }
         report_ended(attempt, errval, rc);
         rc

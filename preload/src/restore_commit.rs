@@ -17,27 +17,36 @@ use crate::attempts::Attempt;
 use crate::completion::stop_if_not_assigned;
 use crate::{clock, guards, log, report_progress_of, restore_progress};
 
+pub(crate) struct FinishedRestore {
+    /// 0, or the errno of the restore itself.
+    pub(crate) errval: c_int,
+    /// This replaces the result of the real `llapi_hsm_action_end`.
+    pub(crate) rc: c_int,
+}
+
 /// Waits until the MDT has committed a successful restore. `rc` is the result of the real `llapi_hsm_action_end`, which
-/// was called at `reported_at`. Returns the errno of the restore itself, and the result that replaces `rc`.
+/// was called at `reported_at`.
 pub(crate) fn finish(
     attempt: &Attempt,
     volatile: Option<&File>,
     reported_at: Mono,
     rc: c_int,
-) -> (c_int, c_int) {
+) -> FinishedRestore {
     // If the real end cannot sync a restore or set its times, it reports that failure to the MDT, but returns 0. After a
     // slow call, a crash of the MDT can be the cause instead, and the restore must then be completed again.
     let has_no_effect = rc == 0 && !guards::is_restored(attempt, volatile);
     let is_slow = clock::now().since(reported_at) >= MIN_COOKIE_REUSE_TIME;
-    let Some(volatile) = volatile else { return (if has_no_effect { libc::EIO } else { 0 }, rc) };
+    let as_reported = FinishedRestore { errval: if has_no_effect { libc::EIO } else { 0 }, rc };
+    let Some(volatile) = volatile else { return as_reported };
     if has_no_effect && !is_slow {
-        return (libc::EIO, rc);
+        return as_reported;
     }
 
+    // This may read the volatile file's flags a second time, because the MDT can also crash during the commit.
     match make_durable(&CopytoolRestore { attempt, volatile }, reported_at, result_of(rc)) {
-        Ok(()) => (0, 0),
-        Err(_) if has_no_effect => (libc::EIO, rc),
-        Err(error) => (0, -error.raw_os_error().unwrap_or(libc::EIO)),
+        Ok(()) => FinishedRestore { errval: 0, rc: 0 },
+        Err(_) if has_no_effect => as_reported,
+        Err(error) => FinishedRestore { errval: 0, rc: -error.raw_os_error().unwrap_or(libc::EIO) },
     }
 }
 

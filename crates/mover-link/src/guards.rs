@@ -277,8 +277,8 @@ pub fn confirm_trusted_release(file: &impl HsmFile, at_begin: Release) -> Result
     if confirm_release(file, at_begin)? & HS_LOST == 0 { Ok(()) } else { Err(GuardError::DistrustedCopy) }
 }
 
-/// Returns `None` if the file is deleted.
-fn read_release(file: &impl HsmFile) -> Result<Option<(Release, FileHsmState)>, GuardError> {
+/// Returns `None` if the file is deleted. Fails if it is not released.
+pub(crate) fn read_release(file: &impl HsmFile) -> Result<Option<(Release, FileHsmState)>, GuardError> {
     match file.archived_version().and_then(|version| Ok((version, file.state()?))) {
         Ok((_, state)) if state.flags & HS_RELEASED == 0 => Err(GuardError::AlreadyRestored),
         Ok((version, state)) => Ok(Some((Release(version), state))),

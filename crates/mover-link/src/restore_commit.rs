@@ -21,7 +21,8 @@ use coordinatool_base::time::Mono;
 use lustreapi_sys::abi::{HS_DIRTY, HS_RELEASED};
 
 use crate::guards::{
-    GuardError, HsmFile, LoggedRequest, MIN_COOKIE_REUSE_TIME, Release, set_flag_unless_released,
+    GuardError, HsmFile, LoggedRequest, MIN_COOKIE_REUSE_TIME, Release, read_release,
+    set_flag_unless_released,
 };
 
 /// The MDT delivers the restore again only when a daemon has registered, which can take a failover of the daemon.
@@ -77,6 +78,8 @@ pub enum CommitWarning {
          again would lose what users have written since"
     )]
     MayBeUndone,
+    #[error("the file is restored or deleted, so this mover does not complete the restore again")]
+    NoLongerReleased,
     #[error(
         "a restart of the MDT has interrupted or undone the restore, which has been completed again; the file counts as \
          dirty, because users may have written to it"
@@ -106,6 +109,10 @@ pub enum RepeatError {
     Stopped,
     #[error("the MDT has not delivered the request again")]
     TimedOut,
+    #[error("the MDT has rejected the second completion")]
+    Rejected,
+    #[error(transparent)]
+    Guard(GuardError),
     #[error(transparent)]
     Lustre(#[from] io::Error),
 }
@@ -127,7 +134,7 @@ pub fn make_durable(
     mut reply: io::Result<()>,
 ) -> io::Result<()> {
     let mut is_repeated = false;
-    while may_be_undone(restore, reported_at, &reply) {
+    while commit_completion(restore, reported_at, &reply) == MdtCrash::Possible {
         match await_redelivery(restore) {
             Ok(Swap::NotNeeded) => break,
             Ok(Swap::Needed) => {}
@@ -143,27 +150,49 @@ pub fn make_durable(
         is_repeated = true;
     }
 
-    // This comes after the commit, because another crash would lose the flag.
-    if is_repeated {
+    if !is_repeated {
+        return reply;
+    }
+
+    // The reply alone proves no rejection: the client sends a completion again if a crash has lost its reply.
+    if reply.is_err() && matches!(is_swapped(restore), Ok(false)) {
+        restore.warn(&CommitWarning::NotRepeated(RepeatError::Rejected));
+    } else {
+        // This comes after the commit, because another crash would lose the flag.
         mark_dirty(restore);
     }
     reply
 }
 
-/// Commits an accepted completion. Returns whether the MDT may have crashed since `reported_at`.
-fn may_be_undone(restore: &impl ReportedRestore, reported_at: Mono, reply: &io::Result<()>) -> bool {
+/// Whether a crash of the MDT can have undone a completion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MdtCrash {
+    Possible,
+    RuledOut,
+}
+
+/// Commits the completion that was sent at `reported_at`, if the MDT has accepted it.
+fn commit_completion(restore: &impl ReportedRestore, reported_at: Mono, reply: &io::Result<()>) -> MdtCrash {
     match reply {
         Ok(()) => {
             if let Err(error) = restore.commit() {
                 restore.warn(&CommitWarning::NotCommitted(error));
-                return true;
+                return MdtCrash::Possible;
             }
         }
         // The MDT may have crashed between the swap and its reply. The client has then sent the completion again.
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EAGAIN)) => {}
-        Err(_) => return false,
+        Err(_) => return MdtCrash::RuledOut,
     }
-    restore.now().since(reported_at) >= MIN_COOKIE_REUSE_TIME
+
+    let is_slow = restore.now().since(reported_at) >= MIN_COOKIE_REUSE_TIME;
+    if is_slow { MdtCrash::Possible } else { MdtCrash::RuledOut }
+}
+
+/// Returns whether the restored file has the data of the volatile file. The swap gives the volatile file the HSM flags of
+/// the released one (`hsm_swap_layouts`).
+fn is_swapped(restore: &impl ReportedRestore) -> io::Result<bool> {
+    Ok(restore.volatile_flags()? & HS_RELEASED != 0)
 }
 
 /// Whether the restored file lacks the data of the volatile file.
@@ -176,9 +205,8 @@ enum Swap {
 
 /// Waits until the MDT takes a completion of the restore again, unless none is needed.
 fn await_redelivery(restore: &impl ReportedRestore) -> Result<Swap, RepeatError> {
-    // The swap gives the volatile file the HSM flags of the released one (`hsm_swap_layouts`). This usual case needs no
-    // open, which before Lustre 2.15 would fail a user's next release.
-    if restore.volatile_flags().is_ok_and(|flags| flags & HS_RELEASED != 0) {
+    // This usual case needs no open, which before Lustre 2.15 would fail a user's next release.
+    if is_swapped(restore).unwrap_or(false) {
         return Ok(Swap::NotNeeded);
     }
     // A mover that is killed during the wait cannot name the file any more.
@@ -189,7 +217,10 @@ fn await_redelivery(restore: &impl ReportedRestore) -> Result<Swap, RepeatError>
     loop {
         // The same checks as before the first completion, in the same order.
         let is_assigned = restore.is_assigned();
-        let Some(request) = first_request_if_released(restore)? else { return Ok(Swap::NotNeeded) };
+        let Some(request) = first_request_if_released(restore)? else {
+            restore.warn(&CommitWarning::NoLongerReleased);
+            return Ok(Swap::NotNeeded);
+        };
         if !is_assigned {
             return Err(RepeatError::Stopped);
         }
@@ -228,13 +259,16 @@ fn await_redelivery(restore: &impl ReportedRestore) -> Result<Swap, RepeatError>
 
 /// Returns `None` if the file is restored or deleted. Fails if it is not in the release in which the restore has begun.
 fn first_request_if_released(restore: &impl ReportedRestore) -> Result<Option<LoggedRequest>, RepeatError> {
-    let read = |file: &dyn HsmFile| Ok((file.first_request()?, file.archived_version()?, file.flags()?));
-    match restore.open().and_then(|file| read(&file)) {
-        Ok((_, _, flags)) if flags & HS_RELEASED == 0 => Ok(None),
-        Ok((request, version, _)) if Release(version) == restore.release() => Ok(Some(request)),
-        Ok(_) => Err(RepeatError::OtherRelease),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error.into()),
+    let (request, file) = match restore.open().and_then(|file| Ok((file.first_request()?, file))) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        result => result?,
+    };
+
+    match read_release(&file) {
+        Ok(Some((release, _))) if release == restore.release() => Ok(Some(request)),
+        Ok(Some(_)) => Err(RepeatError::OtherRelease),
+        Ok(None) | Err(GuardError::AlreadyRestored) => Ok(None),
+        Err(error) => Err(RepeatError::Guard(error)),
     }
 }
 

@@ -29,6 +29,8 @@ struct Model {
     /// What the log shows if the MDT has no restore to deliver.
     other_request: Cell<LoggedRequest>,
     is_assigned: Cell<bool>,
+    /// Another mover restores the file just before the second completion.
+    is_overtaken: Cell<bool>,
     calls: RefCell<Vec<&'static str>>,
 }
 
@@ -46,6 +48,7 @@ impl Model {
             delivered_at: None.into(),
             other_request: LoggedRequest::None.into(),
             is_assigned: true.into(),
+            is_overtaken: false.into(),
             calls: RefCell::default(),
         }
     }
@@ -149,6 +152,9 @@ impl ReportedRestore for &Model {
         assert!(self.is_delivered());
         self.delivered_at.set(None);
         self.flags.set(HS_ARCHIVED);
+        if self.is_overtaken.get() {
+            return Err(not_found());
+        }
         self.archived_version.set(0);
         self.volatile_flags.set(Some(RELEASED));
         Ok(())
@@ -168,7 +174,14 @@ impl ReportedRestore for &Model {
         true
     }
 
-    fn warn(&self, _: &CommitWarning) {}
+    fn warn(&self, warning: &CommitWarning) {
+        self.record(match warning {
+            CommitWarning::NoLongerReleased => "no longer released",
+            CommitWarning::Repeated => "repeated",
+            CommitWarning::NotRepeated(_) => "not repeated",
+            _ => "other warning",
+        });
+    }
 }
 
 #[test]
@@ -188,7 +201,7 @@ fn an_undone_restore_is_completed_until_it_is_committed_and_leaves_the_file_dirt
     for crashes in 1..=3 {
         let model = Model::new(crashes, |_| {});
         assert_eq!((model.run(Ok(())), model.flags.get()), (None, HS_ARCHIVED | HS_DIRTY));
-        assert_eq!(model.count("complete"), crashes as usize);
+        assert_eq!((model.count("complete"), model.count("repeated")), (crashes as usize, 1));
     }
 }
 
@@ -227,6 +240,14 @@ fn an_undone_restore_goes_back_to_the_daemon_at_once_if_it_must_not_be_completed
 fn a_file_that_another_mover_has_restored_is_left_alone() {
     let model = Model::new(1, |model| model.flags.set(HS_ARCHIVED));
     assert_eq!((model.run(Ok(())), model.flags.get(), model.count("complete")), (None, HS_ARCHIVED, 0));
+    assert_eq!(model.calls.borrow().last(), Some(&"no longer released"));
+}
+
+#[test]
+fn a_rejected_second_completion_is_not_logged_as_a_success() {
+    let model = Model::new(1, |model| model.is_overtaken.set(true));
+    assert_eq!((model.run(Ok(())), model.flags.get()), (Some(libc::ENOENT), HS_ARCHIVED));
+    assert_eq!((model.count("repeated"), model.count("not repeated")), (0, 1));
 }
 
 #[test]
