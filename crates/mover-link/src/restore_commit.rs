@@ -78,13 +78,21 @@ pub enum CommitWarning {
          again would lose what users have written since"
     )]
     MayBeUndone,
-    #[error("the file is restored or deleted, so this mover does not complete the restore again")]
+    #[error(
+        "the file is restored or deleted, so this mover does not complete the restore again; if another mover has \
+         restored it, and it was in use before that, check its data"
+    )]
     NoLongerReleased,
     #[error(
         "a restart of the MDT has interrupted or undone the restore, which has been completed again; the file counts as \
          dirty, because users may have written to it"
     )]
     Repeated,
+    #[error(
+        "the restore was completed again after a restart of the MDT, but that may have had no effect; the file counts as \
+         dirty, and if it was in use after the restore, check its data"
+    )]
+    RepeatUnconfirmed,
     #[error(
         "the restore cannot be completed again after the MDT has forgotten it: {0}; if the file was in use after the \
          restore, check its data"
@@ -109,8 +117,6 @@ pub enum RepeatError {
     Stopped,
     #[error("the MDT has not delivered the request again")]
     TimedOut,
-    #[error("the MDT has rejected the second completion")]
-    Rejected,
     #[error(transparent)]
     Guard(GuardError),
     #[error(transparent)]
@@ -150,15 +156,8 @@ pub fn make_durable(
         is_repeated = true;
     }
 
-    if !is_repeated {
-        return reply;
-    }
-
-    // The reply alone proves no rejection: the client sends a completion again if a crash has lost its reply.
-    if reply.is_err() && matches!(is_swapped(restore), Ok(false)) {
-        restore.warn(&CommitWarning::NotRepeated(RepeatError::Rejected));
-    } else {
-        // This comes after the commit, because another crash would lose the flag.
+    // This comes after the commit, because another crash would lose the flag.
+    if is_repeated {
         mark_dirty(restore);
     }
     reply
@@ -276,7 +275,9 @@ fn first_request_if_released(restore: &impl ReportedRestore) -> Result<Option<Lo
 fn mark_dirty(restore: &impl ReportedRestore) {
     let file = restore.open().map_err(|source| GuardError::Lustre { operation: "open the file", source });
     match file.and_then(|file| set_flag_unless_released(&file, HS_DIRTY)) {
-        Ok(()) => restore.warn(&CommitWarning::Repeated),
+        // The MDT's reply proves nothing: another crash can have undone the completion, or lost its first reply.
+        Ok(()) if is_swapped(restore).unwrap_or(false) => restore.warn(&CommitWarning::Repeated),
+        Ok(()) => restore.warn(&CommitWarning::RepeatUnconfirmed),
         Err(GuardError::Released) => {}
         Err(error) if error.errno() == libc::ENOENT => {}
         Err(error) => restore.warn(&CommitWarning::NotDirty(error)),

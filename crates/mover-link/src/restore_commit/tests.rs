@@ -178,7 +178,7 @@ impl ReportedRestore for &Model {
         self.record(match warning {
             CommitWarning::NoLongerReleased => "no longer released",
             CommitWarning::Repeated => "repeated",
-            CommitWarning::NotRepeated(_) => "not repeated",
+            CommitWarning::RepeatUnconfirmed => "unconfirmed",
             _ => "other warning",
         });
     }
@@ -244,10 +244,17 @@ fn a_file_that_another_mover_has_restored_is_left_alone() {
 }
 
 #[test]
-fn a_rejected_second_completion_is_not_logged_as_a_success() {
-    let model = Model::new(1, |model| model.is_overtaken.set(true));
-    assert_eq!((model.run(Ok(())), model.flags.get()), (Some(libc::ENOENT), HS_ARCHIVED));
-    assert_eq!((model.count("repeated"), model.count("not repeated")), (0, 1));
+fn a_second_completion_without_an_effect_is_not_logged_as_a_success() {
+    let rejected = Model::new(1, |model| model.is_overtaken.set(true));
+    let undone_and_overtaken = Model::new(2, |model| {
+        if model.crashes.get() == 0 {
+            model.flags.set(HS_ARCHIVED);
+        }
+    });
+    for (model, errno) in [(rejected, Some(libc::ENOENT)), (undone_and_overtaken, None)] {
+        assert_eq!((model.run(Ok(())), model.flags.get()), (errno, HS_ARCHIVED | HS_DIRTY));
+        assert_eq!((model.count("repeated"), model.count("unconfirmed")), (0, 1), "{errno:?}");
+    }
 }
 
 #[test]
