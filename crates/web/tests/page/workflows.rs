@@ -43,6 +43,7 @@ fn on_call_workflow_works_with_the_mouse() {
         rustix::process::kill_process(page, harness::Signal::KILL).unwrap();
         browser.wait_for_element(r#"//*[@id="offline"][normalize-space()]"#);
         browser.assert_text("#offline", "Live updates interrupted");
+        assert_eq!(browser.accessibility_problems(), [""; 0], "an outdated page must stay readable");
     });
 }
 

@@ -11,6 +11,9 @@ if (document.scripts.length !== 1) problems.push('page has a script other than l
 // Live updates must not replace elements while axe-core examines them.
 window.applyUpdate = () => {};
 window.fetch = () => new Promise(() => {});
+// The pending request can time out while axe-core keeps the browser busy. Let live.js report that to a detached banner.
+const banner = document.getElementById('offline');
+banner?.replaceWith(banner.cloneNode(true));
 
 return axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => problems.concat(
 	violations
