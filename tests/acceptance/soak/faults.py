@@ -224,13 +224,10 @@ class Faults:
     def find_unfinished_failover(self) -> str | None:
         status = self.hosts.run_on_any(self.roles.managers, "ctool ha status --json", Check.HEALTH)
         groups = [group["id"] for group in json.loads(status)["groups"] if group["phase"] != "running"]
-        return f"the upgrade cannot begin, because these groups do not run: {groups}" if groups else None
+        return f"the upgrade waits, because these groups do not run: {groups}" if groups else None
 
     def upgrade(self, _: Fault) -> None:
         """Follows docs/site/upgrade.md, but drains no mover, and does not leave the leaders for last."""
-        # A fault can outlast its end: a short freeze suspends a ZFS pool, whose server is then fenced.
-        self.hosts.wait(Check.HEALTH, self.find_unfinished_failover)
-
         steps = [
             (self.roles.servers, "coordinatool-agent coordinatool-observer"),
             (self.roles.managers, "coordinatool-ha"),
@@ -242,6 +239,10 @@ class Faults:
         upgraded = set()
         for hosts, units in steps:
             for host in hosts:
+                # The manual says to wait for the end of a failover, which can begin at any step. For example, a
+                # short freeze suspends a ZFS pool, whose server is fenced minutes later.
+                self.hosts.wait(Check.HEALTH, self.find_unfinished_failover)
+
                 if host not in upgraded:
                     self.boot_id(host)
                     self.hosts.run_site_command("upgrade", host)
