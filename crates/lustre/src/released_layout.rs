@@ -7,14 +7,10 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use lustreapi_sys::abi::{LOV_MAGIC_V1, LOV_MAGIC_V3};
+use lustreapi_sys::abi::{LOV_MAGIC_V1, LOV_MAGIC_V3, LOV_PATTERN_F_RELEASED, LOV_PATTERN_RAID0};
 use lustreapi_sys::xattr::is_released_layout;
 
 use super::sys;
-
-/// `LOV_PATTERN_RAID0` and `LOV_PATTERN_F_RELEASED` in lustre_user.h.
-const RAID0: u32 = 1;
-const RELEASED: u32 = 0x8000_0000;
 
 /// Returns whether `layout` is a plain one without objects.
 pub fn is_released(layout: &[u8]) -> bool {
@@ -26,7 +22,7 @@ pub fn is_released(layout: &[u8]) -> bool {
 /// "released" flag from a value that is written to the xattr `lustre.lov` (`ll_adjust_lum`).
 pub fn set_as_default(directory: impl AsFd) -> io::Result<()> {
     let stripe_count = 1;
-    sys::set_plain_default_layout(directory.as_fd(), RAID0 | RELEASED, stripe_count)
+    sys::set_plain_default_layout(directory.as_fd(), LOV_PATTERN_RAID0 | LOV_PATTERN_F_RELEASED, stripe_count)
 }
 
 /// Deletes the directory's default layout, like `lfs setstripe -d`. The function sets a default layout

@@ -282,6 +282,10 @@ pub const LOV_MAGIC_V1: u32 = 0x0bd1_0bd0;
 pub const LOV_MAGIC_V3: u32 = 0x0bd3_0bd0;
 pub const LOV_MAGIC_COMP_V1: u32 = 0x0bd6_0bd0;
 
+// The field `lmm_pattern` of a layout.
+pub const LOV_PATTERN_RAID0: u32 = 0x1;
+pub const LOV_PATTERN_F_RELEASED: u32 = 0x8000_0000;
+
 // enum hsm_states
 pub const HS_NONE: u32 = 0;
 pub const HS_EXISTS: u32 = 0x1;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::abi::{HS_RELEASED, LOV_MAGIC_COMP_V1, LOV_MAGIC_V1, LOV_MAGIC_V3};
+use crate::abi::{HS_RELEASED, LOV_MAGIC_COMP_V1, LOV_MAGIC_V1, LOV_MAGIC_V3, LOV_PATTERN_F_RELEASED};
 
 /// The size of `struct lustre_som_attrs`: flags (u16), padding, size (u64) and blocks (u64), little-endian.
 pub const SOM_BYTES: usize = 24;
@@ -71,7 +71,6 @@ fn word_at(lov: &[u8], position: usize) -> Option<u32> {
 /// (`mdt_hsm_set_released`), so the first one decides.
 pub fn is_released_layout(lov: &[u8]) -> bool {
     const LMM_PATTERN: usize = 4;
-    const LOV_PATTERN_F_RELEASED: u32 = 0x8000_0000;
 
     let component = match word_at(lov, 0) {
         Some(LOV_MAGIC_V1 | LOV_MAGIC_V3) => Some(0),

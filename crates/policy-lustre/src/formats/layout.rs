@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use coordinatool_policy_api::file::OstIndex;
 use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId};
-use lustreapi_sys::abi::{LOV_MAGIC_COMP_V1, LOV_MAGIC_V1, LOV_MAGIC_V3};
+use lustreapi_sys::abi::{LOV_MAGIC_COMP_V1, LOV_MAGIC_V1, LOV_MAGIC_V3, LOV_PATTERN_F_RELEASED};
 
 use super::{text, u16_at, u32_at, u64_at};
 
@@ -22,7 +22,6 @@ const LMM_STRIPE_COUNT: usize = 28;
 const LOV_PATTERN_MDT: u32 = 0x100;
 /// LFSCK has found that an object is missing.
 const LOV_PATTERN_F_HOLE: u32 = 0x4000_0000;
-const LOV_PATTERN_F_RELEASED: u32 = 0x8000_0000;
 
 const LCME_FL_STALE: u32 = 0x1;
 const LCME_FL_PREF_RD: u32 = 0x2;
