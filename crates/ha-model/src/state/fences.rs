@@ -76,7 +76,7 @@ impl FenceAttempt {
     }
 
     /// Returns true if the attempt has called `off`. Only a call that can switch the power extends the deadline.
-    fn has_called_off(&self) -> bool {
+    pub fn has_called_off(&self) -> bool {
         (self.is(FenceAction::Off) || self.is(FenceAction::UnverifiedOff))
             && self.unshifted_deadline() > self.at
     }

@@ -15,6 +15,7 @@ use coordinatool_ha_model::state::log;
 
 use super::configs::four;
 use super::harness::{Harness, pair};
+use super::shutdowns::shut_down;
 use crate::engine::LostState;
 
 fn count(harness: &Harness, call: &str) -> usize {
@@ -496,6 +497,152 @@ fn the_alert_of_a_fenced_host_clears_after_the_window_only_if_the_host_is_back()
         harness.run(window);
         assert_eq!(harness.has_alert(AlertKind::HostFenced, "h1"), !is_cleared, "{attempts:?} {returns}");
     }
+}
+
+const WINDOW: Duration = Duration::from_secs(600);
+
+fn pair_with_window() -> Harness {
+    let mut config = pair();
+    config.settings.fence_attempts = FenceAttempts::Within { count: 3, window: WINDOW };
+    Harness::at_home(config)
+}
+
+fn has_fencing_alert(harness: &Harness) -> bool {
+    harness.has_alert(AlertKind::HostFenced, "h1") || harness.has_alert(AlertKind::FencingFailed, "h1")
+}
+
+/// Lets h1 reconnect while its fencing waits for the answer to `action`.
+fn reconnect_during(harness: &mut Harness, action: DeviceAction, answer: &DeviceAnswer) {
+    harness.host("h1").silent = true;
+    harness.hold.insert(action);
+    harness.until("h1 is being fenced", |harness| {
+        harness.host_status("h1").state == HostState::Fencing && !harness.held.is_empty()
+    });
+    harness.host("h1").silent = false;
+    harness.run(Duration::from_secs(4));
+
+    harness.hold.clear();
+    while !harness.held.is_empty() {
+        harness.answer(answer.clone());
+    }
+}
+
+#[test]
+fn the_alert_of_a_fencing_that_was_called_off_clears_after_the_window() {
+    for restarts_manager in [false, true] {
+        let mut harness = pair_with_window();
+        reconnect_during(&mut harness, DeviceAction::Status, &DeviceAnswer::On);
+        harness.run(WINDOW / 4);
+        if restarts_manager {
+            harness.restart(harness.engine.state().clone(), LostState::No);
+        }
+
+        harness.run(WINDOW / 4);
+        assert!(has_fencing_alert(&harness));
+        harness.run(WINDOW);
+        assert!(!has_fencing_alert(&harness), "{:#?}", harness.status().alerts);
+        assert_eq!(count(&harness, "off h1"), 0);
+    }
+}
+
+#[test]
+fn the_alert_of_a_fencing_that_needed_a_retry_clears_after_the_window() {
+    let mut harness = pair_with_window();
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.host("h1").silent = true;
+    harness.until("a retry is due", |harness| {
+        matches!(harness.fence_wait("pool1"), Some(FenceWait::AwaitingRetry { .. }))
+    });
+    harness.device_answers.clear();
+    harness.runs_on("h0", "h0");
+    harness.boot("h1");
+
+    harness.run(WINDOW / 2);
+    assert!(has_fencing_alert(&harness));
+    harness.run(WINDOW);
+    assert!(!has_fencing_alert(&harness), "{:#?}", harness.status().alerts);
+}
+
+#[test]
+fn the_alert_of_a_failed_power_off_stays_after_the_window() {
+    let mut harness = pair_with_window();
+    // Neither an earlier success nor a later fencing that is called off may hide the failure.
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    harness.boot("h1");
+    harness.run(2 * WINDOW);
+    harness.submit(Command::Failback { host: "h1".into() }).unwrap();
+    harness.runs_on("h0", "h1");
+    reconnect_during(&mut harness, DeviceAction::Off, &DeviceAnswer::Failed("busy".to_owned()));
+    harness.run(WINDOW / 2);
+    reconnect_during(&mut harness, DeviceAction::Status, &DeviceAnswer::On);
+
+    harness.run(2 * WINDOW);
+    let alerts = harness.status().alerts;
+    let fenced = alerts.iter().find(|alert| alert.kind == AlertKind::HostFenced && alert.object == "h1");
+    assert!(fenced.is_some_and(|alert| alert.text.contains("check its fence devices")), "{alerts:#?}");
+}
+
+#[test]
+fn a_host_that_is_found_off_does_not_clear_the_alert_of_a_failed_power_off() {
+    let mut harness = pair_with_window();
+    reconnect_during(&mut harness, DeviceAction::Off, &DeviceAnswer::Failed("not permitted".to_owned()));
+    harness.run(WINDOW / 2);
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    harness.boot("h1");
+
+    harness.run(2 * WINDOW);
+    assert_eq!(count(&harness, "off h1"), 1);
+    assert!(has_fencing_alert(&harness));
+}
+
+#[test]
+fn the_alert_of_an_operators_fencing_stays_after_the_window() {
+    let mut harness = pair_with_window();
+    reconnect_during(&mut harness, DeviceAction::Status, &DeviceAnswer::On);
+    harness.run(WINDOW / 2);
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Off }).unwrap();
+    harness.runs_on("h0", "h0");
+    harness.boot("h1");
+
+    harness.run(2 * WINDOW);
+    assert!(harness.has_alert(AlertKind::HostFenced, "h1"));
+}
+
+#[test]
+fn a_new_manager_raises_the_alert_of_an_expired_fencing_if_the_host_is_still_off() {
+    let mut harness = pair_with_window();
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    harness.run(2 * WINDOW);
+
+    harness.restart(harness.engine.state().clone(), LostState::No);
+    harness.run(WINDOW / 10);
+    assert!(harness.has_alert(AlertKind::HostFenced, "h1"), "{:#?}", harness.status().alerts);
+}
+
+#[test]
+fn a_reboot_does_not_raise_the_alert_of_an_expired_fencing_again() {
+    let mut harness = pair_with_window();
+    reconnect_during(&mut harness, DeviceAction::Status, &DeviceAnswer::On);
+    harness.run(2 * WINDOW);
+    let run_without_alert = |harness: &mut Harness| {
+        for _ in 0..200 {
+            harness.run(Duration::from_millis(100));
+            assert!(!has_fencing_alert(harness), "{:#?}", harness.host_status("h1"));
+        }
+    };
+
+    shut_down(&mut harness, "h1");
+    run_without_alert(&mut harness);
+    // The new kernel refuses connections until the agent runs.
+    harness.boot("h1");
+    harness.host("h1").refuses = true;
+    run_without_alert(&mut harness);
+    harness.host("h1").refuses = false;
+    run_without_alert(&mut harness);
+    assert_eq!(harness.host_status("h1").state, HostState::Connected);
 }
 
 #[test]

@@ -221,7 +221,8 @@ impl View<'_> {
             .runs()
             .get(id)
             .is_some_and(|run| run.may_power_off() && !self.is_retry_postponed(now, id, run));
-        if self.is_fenced(id) && !is_fencing && !(host.is_up() && self.have_fencings_expired(now, id)) {
+        let needs_attention = || may_be_down_since_fencing(host) || !self.have_fencings_expired(now, id);
+        if self.is_fenced(id) && !is_fencing && needs_attention() {
             alerts.push(self.fenced_alert(now, id, host));
         }
 
@@ -249,7 +250,10 @@ impl View<'_> {
                 (AlertKind::FencingFailed, "fencing the host was attempted but has not succeeded", reset)
             };
 
-        let text = format!("{result}; {}", self.state_of_automatic_fencing(now, id));
+        let mut text = format!("{result}; {}", self.state_of_automatic_fencing(now, id));
+        if kind == AlertKind::HostFenced && self.has_unresolved_off_call(id) {
+            text += "; check its fence devices, because the last attempt to switch the power off has failed";
+        }
         host_alert(kind, id, host, text).with_suggestion(remedy)
     }
 
@@ -378,6 +382,18 @@ impl View<'_> {
             alerts.push(host_alert(AlertKind::NoWatchdog, id, host, text));
         }
         alerts
+    }
+}
+
+/// Returns false for an orderly reboot or a restart of the agent, which must not raise the alert of an expired
+/// fencing again.
+fn may_be_down_since_fencing(host: &HostEntry) -> bool {
+    match host.state {
+        HostState::Off => !host.has_left(),
+        // A host that this manager has reached before is unseen only while it boots.
+        HostState::Unseen => !host.was_registered,
+        HostState::Lost | HostState::Fencing => true,
+        HostState::Connected | HostState::Suspect | HostState::AgentDown | HostState::Refused => false,
     }
 }
 

@@ -352,13 +352,34 @@ impl View<'_> {
         }
     }
 
-    /// Returns true if all fencings of a host were automatic, have succeeded in the end, and have left the window of
-    /// `fence_attempts`. A reset would then change nothing.
+    /// Returns true if all fencings of a host were automatic and have left the window of `fence_attempts`, and its
+    /// fence devices need no attention. The manager then fences the host again without a reset.
     pub(crate) fn have_fencings_expired(&self, now: Now, host: &HostId) -> bool {
         let FenceAttempts::Within { window, .. } = self.config.settings.fence_attempts else { return false };
         self.fencings_within(now, host, window) == 0
-            && self.attempts_to_power_off(host).all(|attempt| attempt.automatic)
-            && self.last_fence_error(host).is_none()
+            && !self.has_operator_begun_fencing(host)
+            && !self.has_unresolved_off_call(host)
+    }
+
+    /// A retry is stored like an operator's fencing, because it does not count against `fence_attempts`. It differs
+    /// only in that it follows a failed call of `off`.
+    fn has_operator_begun_fencing(&self, host: &HostId) -> bool {
+        let mut may_be_retry = false;
+        for attempt in self.attempts_to_power_off(host) {
+            if !attempt.automatic && !may_be_retry {
+                return true;
+            }
+            may_be_retry = attempt.has_called_off() && !attempt.has_succeeded();
+        }
+        false
+    }
+
+    /// Returns true if the last fencing that called `off` has not succeeded. Nothing else shows that a device cannot
+    /// switch, because its periodic check only asks for the status. A fencing without that call says nothing about the
+    /// device: the host was already off, or has reconnected in time.
+    pub(crate) fn has_unresolved_off_call(&self, host: &HostId) -> bool {
+        let last_call = self.attempts_to_power_off(host).rfind(|attempt| attempt.has_called_off());
+        last_call.is_some_and(|attempt| !attempt.has_succeeded())
     }
 
     /// Returns how often a host was fenced automatically within the last `window`.
