@@ -623,6 +623,19 @@ fn a_new_manager_raises_the_alert_of_an_expired_fencing_if_the_host_is_still_off
 }
 
 #[test]
+fn the_alert_of_an_expired_fencing_stays_while_the_host_does_not_boot() {
+    let mut harness = pair_with_window();
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+    harness.run(2 * WINDOW);
+
+    harness.host("h1").silent = true;
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
+    harness.until("h1 counts as booting", |harness| harness.host_status("h1").state == HostState::Unseen);
+    assert!(harness.has_alert(AlertKind::HostFenced, "h1"), "{:#?}", harness.status().alerts);
+}
+
+#[test]
 fn a_reboot_does_not_raise_the_alert_of_an_expired_fencing_again() {
     let mut harness = pair_with_window();
     reconnect_during(&mut harness, DeviceAction::Status, &DeviceAnswer::On);

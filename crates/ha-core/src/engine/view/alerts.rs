@@ -251,8 +251,8 @@ impl View<'_> {
             };
 
         let mut text = format!("{result}; {}", self.state_of_automatic_fencing(now, id));
-        if kind == AlertKind::HostFenced && self.has_unresolved_off_call(id) {
-            text += "; check its fence devices, because the last attempt to switch the power off has failed";
+        if host.is_up() && self.has_unresolved_off_call(id) {
+            text += "; check its fence devices, because the last fencing that called `off` has failed";
         }
         host_alert(kind, id, host, text).with_suggestion(remedy)
     }
@@ -390,8 +390,8 @@ impl View<'_> {
 fn may_be_down_since_fencing(host: &HostEntry) -> bool {
     match host.state {
         HostState::Off => !host.has_left(),
-        // A host that this manager has reached before is unseen only while it boots.
-        HostState::Unseen => !host.was_registered,
+        // A host that this manager has reached before is unseen while it boots, also after its fencing.
+        HostState::Unseen => !host.was_registered || host.counted_as_off.is_some(),
         HostState::Lost | HostState::Fencing => true,
         HostState::Connected | HostState::Suspect | HostState::AgentDown | HostState::Refused => false,
     }

@@ -352,8 +352,8 @@ impl View<'_> {
         }
     }
 
-    /// Returns true if all fencings of a host were automatic and have left the window of `fence_attempts`, and its
-    /// fence devices need no attention. The manager then fences the host again without a reset.
+    /// Returns true if the manager has begun all fencings of a host, they have left the window of `fence_attempts`,
+    /// and the fence devices need no attention. The manager then fences the host again without a reset.
     pub(crate) fn have_fencings_expired(&self, now: Now, host: &HostId) -> bool {
         let FenceAttempts::Within { window, .. } = self.config.settings.fence_attempts else { return false };
         self.fencings_within(now, host, window) == 0
@@ -361,15 +361,15 @@ impl View<'_> {
             && !self.has_unresolved_off_call(host)
     }
 
-    /// A retry is stored like an operator's fencing, because it does not count against `fence_attempts`. It differs
-    /// only in that it follows a failed call of `off`.
+    /// A retry is stored like an operator's fencing, because it does not count against `fence_attempts`. So every
+    /// attempt after a failed call of `off` is taken to continue that fencing, until one succeeds.
     fn has_operator_begun_fencing(&self, host: &HostId) -> bool {
-        let mut may_be_retry = false;
+        let mut is_unfinished = false;
         for attempt in self.attempts_to_power_off(host) {
-            if !attempt.automatic && !may_be_retry {
+            if !attempt.automatic && !is_unfinished {
                 return true;
             }
-            may_be_retry = attempt.has_called_off() && !attempt.has_succeeded();
+            is_unfinished = (is_unfinished || attempt.has_called_off()) && !attempt.has_succeeded();
         }
         false
     }
