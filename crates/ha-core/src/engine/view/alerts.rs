@@ -221,8 +221,8 @@ impl View<'_> {
             .runs()
             .get(id)
             .is_some_and(|run| run.may_power_off() && !self.is_retry_postponed(now, id, run));
-        let needs_attention = || may_be_down_since_fencing(host) || !self.have_fencings_expired(now, id);
-        if self.is_fenced(id) && !is_fencing && needs_attention() {
+        let needs_attention = may_be_down_since_fencing(host) || !self.have_fencings_expired(now, id);
+        if self.is_fenced(id) && !is_fencing && needs_attention {
             alerts.push(self.fenced_alert(now, id, host));
         }
 

@@ -352,8 +352,8 @@ impl View<'_> {
         }
     }
 
-    /// Returns true if the manager has begun all fencings of a host, they have left the window of `fence_attempts`,
-    /// and the fence devices need no attention. The manager then fences the host again without a reset.
+    /// Returns true if the past fencings of a host need no alert any more: the manager has begun each fencing, none
+    /// is within the window of `fence_attempts`, and the fence devices need no attention.
     pub(crate) fn have_fencings_expired(&self, now: Now, host: &HostId) -> bool {
         let FenceAttempts::Within { window, .. } = self.config.settings.fence_attempts else { return false };
         self.fencings_within(now, host, window) == 0
@@ -361,8 +361,10 @@ impl View<'_> {
             && !self.has_unresolved_off_call(host)
     }
 
-    /// A retry is stored like an operator's fencing, because it does not count against `fence_attempts`. So every
-    /// attempt after a failed call of `off` is taken to continue that fencing, until one succeeds.
+    /// Returns true if an operator has begun one of the stored fencings of a host.
+    ///
+    /// A retry is stored like an operator's attempt, because neither counts against `fence_attempts`. So all attempts
+    /// between a failed call of `off` and the next success count as part of the same fencing.
     fn has_operator_begun_fencing(&self, host: &HostId) -> bool {
         let mut is_unfinished = false;
         for attempt in self.attempts_to_power_off(host) {
@@ -374,9 +376,10 @@ impl View<'_> {
         false
     }
 
-    /// Returns true if the last fencing that called `off` has not succeeded. Nothing else shows that a device cannot
-    /// switch, because its periodic check only asks for the status. A fencing without that call says nothing about the
-    /// device: the host was already off, or has reconnected in time.
+    /// Returns true if the last fencing that called `off` has not succeeded.
+    ///
+    /// Only `off` tests whether a device can switch the power. The periodic check asks only for the status. So does
+    /// a fencing whose host is already off, or reconnects in time.
     pub(crate) fn has_unresolved_off_call(&self, host: &HostId) -> bool {
         let last_call = self.attempts_to_power_off(host).rfind(|attempt| attempt.has_called_off());
         last_call.is_some_and(|attempt| !attempt.has_succeeded())
