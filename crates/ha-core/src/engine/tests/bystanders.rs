@@ -311,10 +311,7 @@ fn a_wrong_plug_is_found_if_its_host_reconnects_before_the_retry() {
     harness.host("h1").silent = false;
     harness.hold.insert(DeviceAction::Status);
     harness.until("h1 is connected", |harness| harness.host_status("h1").state == HostState::Connected);
-    harness.hold.clear();
-    while !harness.held.is_empty() {
-        harness.answer(DeviceAnswer::TimedOut);
-    }
+    harness.stop_holding(&DeviceAnswer::TimedOut);
 
     harness.run(Duration::from_secs(10));
     assert!(has_distrust(&harness));

@@ -511,27 +511,11 @@ fn has_fencing_alert(harness: &Harness) -> bool {
     harness.has_alert(AlertKind::HostFenced, "h1") || harness.has_alert(AlertKind::FencingFailed, "h1")
 }
 
-/// Lets h1 reconnect while its fencing waits for the answer to `action`.
-fn reconnect_during(harness: &mut Harness, action: DeviceAction, answer: &DeviceAnswer) {
-    harness.host("h1").silent = true;
-    harness.hold.insert(action);
-    harness.until("h1 is being fenced", |harness| {
-        harness.host_status("h1").state == HostState::Fencing && !harness.held.is_empty()
-    });
-    harness.host("h1").silent = false;
-    harness.run(Duration::from_secs(4));
-
-    harness.hold.clear();
-    while !harness.held.is_empty() {
-        harness.answer(answer.clone());
-    }
-}
-
 #[test]
 fn the_alert_of_a_fencing_that_was_called_off_clears_after_the_window() {
     for restarts_manager in [false, true] {
         let mut harness = pair_with_window();
-        reconnect_during(&mut harness, DeviceAction::Status, &DeviceAnswer::On);
+        harness.reconnect_during(DeviceAction::Status, &DeviceAnswer::On);
         harness.run(WINDOW / 4);
         if restarts_manager {
             harness.restart(harness.engine.state().clone(), LostState::No);
@@ -573,9 +557,9 @@ fn the_alert_of_a_failed_power_off_stays_after_the_window() {
     harness.run(2 * WINDOW);
     harness.submit(Command::Failback { host: "h1".into() }).unwrap();
     harness.runs_on("h0", "h1");
-    reconnect_during(&mut harness, DeviceAction::Off, &DeviceAnswer::Failed("busy".to_owned()));
+    harness.reconnect_during(DeviceAction::Off, &DeviceAnswer::Failed("busy".to_owned()));
     harness.run(WINDOW / 2);
-    reconnect_during(&mut harness, DeviceAction::Status, &DeviceAnswer::On);
+    harness.reconnect_during(DeviceAction::Status, &DeviceAnswer::On);
 
     harness.run(2 * WINDOW);
     let alerts = harness.status().alerts;
@@ -586,7 +570,7 @@ fn the_alert_of_a_failed_power_off_stays_after_the_window() {
 #[test]
 fn a_host_that_is_found_off_does_not_clear_the_alert_of_a_failed_power_off() {
     let mut harness = pair_with_window();
-    reconnect_during(&mut harness, DeviceAction::Off, &DeviceAnswer::Failed("not permitted".to_owned()));
+    harness.reconnect_during(DeviceAction::Off, &DeviceAnswer::Failed("not permitted".to_owned()));
     harness.run(WINDOW / 2);
     harness.crash("h1");
     harness.runs_on("h0", "h0");
@@ -600,7 +584,7 @@ fn a_host_that_is_found_off_does_not_clear_the_alert_of_a_failed_power_off() {
 #[test]
 fn the_alert_of_an_operators_fencing_stays_after_the_window() {
     let mut harness = pair_with_window();
-    reconnect_during(&mut harness, DeviceAction::Status, &DeviceAnswer::On);
+    harness.reconnect_during(DeviceAction::Status, &DeviceAnswer::On);
     harness.run(WINDOW / 2);
     harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Off }).unwrap();
     harness.runs_on("h0", "h0");
@@ -638,7 +622,7 @@ fn the_alert_of_an_expired_fencing_stays_while_the_host_does_not_boot() {
 #[test]
 fn a_reboot_does_not_raise_the_alert_of_an_expired_fencing_again() {
     let mut harness = pair_with_window();
-    reconnect_during(&mut harness, DeviceAction::Status, &DeviceAnswer::On);
+    harness.reconnect_during(DeviceAction::Status, &DeviceAnswer::On);
     harness.run(2 * WINDOW);
     let run_without_alert = |harness: &mut Harness| {
         for _ in 0..200 {

@@ -9,7 +9,7 @@ use coordinatool_ha_api::command::Accepted;
 use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken, ResourceId};
 use coordinatool_ha_api::reasons::{FenceBlocker, FenceWait, WaitReason};
-use coordinatool_ha_api::status::{AlertKind, GroupStatus, HostStatus, Phase};
+use coordinatool_ha_api::status::{AlertKind, GroupStatus, HostState, HostStatus, Phase};
 use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::command::{Command, Denied, Request};
 use coordinatool_ha_model::config::Config;
@@ -289,6 +289,27 @@ impl Harness {
     pub(super) fn answer(&mut self, answer: DeviceAnswer) {
         let (call, ..) = self.held.remove(0);
         self.event(Event::Fenced { call, answer });
+    }
+
+    /// Gives `answer` to all held fence calls, and holds no later ones.
+    pub(super) fn stop_holding(&mut self, answer: &DeviceAnswer) {
+        self.hold.clear();
+        while !self.held.is_empty() {
+            self.answer(answer.clone());
+        }
+    }
+
+    /// Lets h1 reconnect while its fencing waits for the answer to `action`.
+    pub(super) fn reconnect_during(&mut self, action: DeviceAction, answer: &DeviceAnswer) {
+        self.host("h1").silent = true;
+        self.hold.insert(action);
+        self.until("h1 is being fenced", |harness| {
+            harness.host_status("h1").state == HostState::Fencing && !harness.held.is_empty()
+        });
+
+        self.host("h1").silent = false;
+        self.run(Duration::from_secs(4));
+        self.stop_holding(answer);
     }
 
     /// Crashes a host: its resources stop, and its address no longer responds.

@@ -52,10 +52,7 @@ fn a_fencing_that_was_called_off_is_repeated_after_a_restart_of_the_manager() {
         harness.engine.state().fence_attempts(&"h1".into()).iter().any(|attempt| attempt.is_open())
     });
     harness.submit(Command::Maintenance { target: Some("h1".to_owned()), time: MINUTE }).unwrap();
-    harness.hold.clear();
-    while !harness.held.is_empty() {
-        harness.answer(DeviceAnswer::On);
-    }
+    harness.stop_holding(&DeviceAnswer::On);
     harness.run(MINUTE / 6);
     let state = harness.engine.state().clone();
     assert!(state.fences["h1"].last().unwrap().is_fencing_without_call(), "{:?}", state.fences);
@@ -148,10 +145,7 @@ fn a_fencing_that_a_maintenance_has_interrupted_is_repeated() {
     harness.hold.insert(DeviceAction::Status);
     harness.until("h1 is being fenced", |harness| harness.host_status("h1").state == HostState::Fencing);
     harness.submit(Command::Maintenance { target: Some("h1".to_owned()), time: MINUTE }).unwrap();
-    harness.hold.clear();
-    while !harness.held.is_empty() {
-        harness.answer(DeviceAnswer::On);
-    }
+    harness.stop_holding(&DeviceAnswer::On);
 
     harness.run(MINUTE / 2);
     assert_eq!(count(&harness.calls, "off h1"), 0);
@@ -173,15 +167,7 @@ fn a_silent_connection_is_replaced_before_its_host_is_lost() {
 #[test]
 fn a_host_that_reconnects_before_its_device_is_switched_keeps_its_power() {
     let mut harness = Harness::at_home(pair());
-    harness.host("h1").silent = true;
-    harness.hold.insert(DeviceAction::Status);
-    harness.until("h1 is being fenced", |harness| harness.host_status("h1").state == HostState::Fencing);
-    harness.host("h1").silent = false;
-    harness.run(Duration::from_secs(4));
-    harness.hold.clear();
-    while !harness.held.is_empty() {
-        harness.answer(DeviceAnswer::On);
-    }
+    harness.reconnect_during(DeviceAction::Status, &DeviceAnswer::On);
 
     harness.runs_on("h0", "h1");
     assert_eq!(count(&harness.calls, "off h1"), 0);
